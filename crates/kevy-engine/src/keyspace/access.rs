@@ -1,11 +1,11 @@
 //! When and how often a key was used: 24 bits per key, read by eviction and `OBJECT IDLETIME` and `OBJECT FREQ`.
 //!
-//! Under an LRU policy they are the Unix second of the last access; under an LFU policy the minute of the last decay (16
-//! bits) and a logarithmic counter (8 bits), as Redis documents them
+//! Under an LRU policy they are the Unix second of the last access; under an LFU policy a logarithmic counter
+//! that decays by the minute ([`lfu`]), as Redis documents them
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>). [`TinyLfu`] gives them a third meaning.
 
 use super::tiny_lfu::{self, TinyLfu};
-use super::{Entry, EvictionPolicy, Keyspace, Place};
+use super::{Entry, EvictionPolicy, Keyspace, Place, lfu};
 use crate::Effects;
 use crate::number::parse_i64;
 use alloc::boxed::Box;
@@ -18,9 +18,11 @@ pub(super) const CLOCK_MASK: u32 = 0x00ff_ffff;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
 /// For so many minutes after a reading began, later accesses are not taken for very old ones.
-const READING_MINUTES: u32 = 24 * 60;
+pub(super) const READING_MINUTES: u32 = 24 * 60;
 /// Younger keys are not ranked by size. Their second holds so much of the cache that the mix of sizes would swing, and leave gaps.
 const RECENT_SECONDS: u32 = 2;
+/// Under LFU, the idle time of a key that was used once counts so many times that of a key that has decayed to its counter.
+const NEW_KEY_FACTOR: u8 = 4;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
 
@@ -58,6 +60,17 @@ enum Meaning {
     TinyLfu { age: u32 },
 }
 
+/// How soon a key goes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rank {
+    /// The larger, the sooner. Scores of other moments and keyspaces compare with it.
+    pub(super) score: i64,
+    /// Of keys with one score, those go first whose size times this is largest.
+    pub(super) size_factor: u8,
+    /// The clock has had no time to tell it from a busy key: it was used seconds ago, or is new in this minute.
+    pub(super) is_too_recent: bool,
+}
+
 /// Keeps the access clocks of a keyspace.
 #[derive(Clone, Debug)]
 pub(super) struct Tracker {
@@ -91,7 +104,7 @@ impl Tracker {
     pub(super) fn fresh(&mut self, hash: u64, bytes: usize, now: Now) -> u32 {
         match (self.tracking, &mut self.tiny) {
             (AccessTracking::Lru, _) => seconds(now.unix),
-            (AccessTracking::Lfu, None) => pack(minutes(now.unix), FIRST_COUNT),
+            (AccessTracking::Lfu, None) => lfu::pack(FIRST_COUNT, now.unix),
             (AccessTracking::Lfu, Some(tiny)) => tiny.fresh(hash, bytes),
         }
     }
@@ -112,10 +125,10 @@ impl Tracker {
         if let Some(tiny) = &mut self.tiny {
             return tiny.touched(clock, entry.memory_bytes());
         }
-        let count = decayed(clock, idle_minutes(clock, now), self.decay_minutes);
+        let count = lfu::read(clock, now, self.decay_minutes).count;
         let odds = u64::from(count.saturating_sub(FIRST_COUNT)) * u64::from(self.log_factor);
         let is_counted = rng.below(odds + 1) == 0;
-        pack(minutes(now), count.saturating_add(is_counted.into()))
+        lfu::pack(count.saturating_add(is_counted.into()), now)
     }
 
     /// The clock of a key that was used so. What is not tracked here counts as a new key's.
@@ -126,7 +139,7 @@ impl Tracker {
         };
         match self.meaning() {
             Meaning::Lru => seconds(now).wrapping_sub(idle_seconds) & CLOCK_MASK,
-            Meaning::Lfu { .. } => pack(minutes(now), count),
+            Meaning::Lfu { .. } => lfu::pack(count, now),
             Meaning::TinyLfu { age } => tiny_lfu::restored(count, age),
         }
     }
@@ -157,37 +170,41 @@ impl AccessReader {
                 Access::Idle(if is_later { 0 } else { idle })
             }
             Meaning::Lfu { decay_minutes } => {
-                let idle = idle_minutes(clock, self.now);
-                Access::Frequency(decayed(clock, idle, decay_minutes))
+                Access::Frequency(lfu::read(clock, self.now, decay_minutes).count)
             }
             Meaning::TinyLfu { age } => Access::Frequency(tiny_lfu::frequency(clock, age)),
         }
     }
 
-    /// Whether the clock has had no time to tell `entry` from a busy key: it was used seconds ago, or is new in this minute.
     #[inline]
-    pub(super) fn is_too_recent(&self, entry: &Entry) -> bool {
-        match self.meaning {
-            Meaning::Lru => idle_seconds(entry.clock(), self.now) < RECENT_SECONDS,
-            Meaning::Lfu { .. } => entry.clock() == pack(minutes(self.now), FIRST_COUNT),
-            Meaning::TinyLfu { .. } => false,
-        }
-    }
-
-    /// The larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
-    #[inline]
-    pub(super) fn score(&self, entry: &Entry) -> i64 {
+    pub(super) fn rank(&self, entry: &Entry) -> Rank {
         let clock = entry.clock();
         match self.meaning {
-            Meaning::Lru => i64::from(idle_seconds(clock, self.now)) - self.now.0 / 1000,
-            Meaning::Lfu { decay_minutes } => {
-                let idle = idle_minutes(clock, self.now);
-                let count = i64::from(decayed(clock, idle, decay_minutes));
-                // A key that has just decayed to a new key's counter was used twice, perhaps a moment ago. It is no worse.
-                let idle = idle.max(u32::from(count == i64::from(FIRST_COUNT)));
-                i64::from(idle) - self.now.0 / 60_000 - (count << 32)
+            Meaning::Lru => {
+                let idle = idle_seconds(clock, self.now);
+                Rank {
+                    score: i64::from(idle) - self.now.0 / 1000,
+                    size_factor: 1,
+                    is_too_recent: idle < RECENT_SECONDS,
+                }
             }
-            Meaning::TinyLfu { age } => -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),
+            Meaning::Lfu { decay_minutes } => {
+                let read = lfu::read(clock, self.now, decay_minutes);
+                let has_first_count = read.count == FIRST_COUNT;
+                let is_new = has_first_count && read.idle_minutes == 0;
+                // A key that has just decayed to a new key's counter was used twice, perhaps a moment ago. It is no worse.
+                let idle = i64::from(read.idle_minutes + u32::from(is_new));
+                Rank {
+                    score: idle - self.now.0 / 60_000 - (i64::from(read.count) << 32),
+                    size_factor: (read.idle_ticks + 1) * if is_new { NEW_KEY_FACTOR } else { 1 },
+                    is_too_recent: is_new,
+                }
+            }
+            Meaning::TinyLfu { age } => Rank {
+                score: -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),
+                size_factor: 1,
+                is_too_recent: false,
+            },
         }
     }
 }
@@ -308,35 +325,12 @@ pub(super) fn idle_seconds(clock: u32, now: UnixMillis) -> u32 {
 
 /// The counter of a clock kept under LFU, with the default decay.
 pub(super) fn frequency(clock: u32, now: UnixMillis) -> u8 {
-    decayed(clock, idle_minutes(clock, now), 1)
-}
-
-#[inline]
-fn idle_minutes(clock: u32, now: UnixMillis) -> u32 {
-    let elapsed = u32::from(minutes(now).wrapping_sub((clock >> 8) as u16));
-    let is_later = elapsed > u32::from(u16::MAX) - READING_MINUTES;
-    if is_later { 0 } else { elapsed }
-}
-
-/// The counter, less one for each decay period without an access.
-#[inline]
-fn decayed(clock: u32, idle_minutes: u32, decay_minutes: u32) -> u8 {
-    let periods = idle_minutes.checked_div(decay_minutes).unwrap_or(0);
-    (clock as u8).saturating_sub(periods.min(255) as u8)
+    lfu::read(clock, now, 1).count
 }
 
 #[inline]
 fn seconds(now: UnixMillis) -> u32 {
     (now.0 / 1000) as u32 & CLOCK_MASK
-}
-
-#[inline]
-fn minutes(now: UnixMillis) -> u16 {
-    (now.0 / 60_000) as u16
-}
-
-fn pack(minutes: u16, count: u8) -> u32 {
-    u32::from(minutes) << 8 | u32::from(count)
 }
 
 #[cfg(test)]

@@ -296,19 +296,29 @@ mod tests {
     }
 
     #[test]
-    fn new_keys_go_between_the_large_and_the_small_ones_that_have_just_decayed_to_their_counter() {
+    fn new_keys_go_between_the_idle_and_the_recent_ones_that_have_decayed_to_their_counter() {
         let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
-        let large = "large".repeat(100);
         keyspace.track_access_for(policy);
         for _ in 0..2 {
-            fill(&mut keyspace, "small", 1_000, Expiry::Never, -60);
-            fill(&mut keyspace, &large, 1_000, Expiry::Never, -60);
+            fill(&mut keyspace, "idle", 1_000, Expiry::Never, -60);
+            fill(&mut keyspace, "busy", 1_000, Expiry::Never, -4);
         }
-        fill(&mut keyspace, "new", 4_000, Expiry::Never, 1);
-        // A sample without a large key has the small ones' size as its mean, and takes a few of them.
-        let small = left_after(&mut keyspace, policy, 2_000, "small");
-        let large = left_after(&mut keyspace, policy, 0, &large);
-        assert!(small > 900 && large < 500, "{small} {large}");
+        fill(&mut keyspace, "once", 4_000, Expiry::Never, 1);
+        assert_eq!(left_after(&mut keyspace, policy, 2_000, "busy"), 1_000);
+        // An even choice between them and the new ones would leave 600.
+        let idle = left_after(&mut keyspace, policy, 0, "idle");
+        assert!(idle < 300, "{idle}");
+    }
+
+    #[test]
+    fn of_keys_with_one_counter_those_that_were_idle_longest_go_first() {
+        for uses in [1, 2] {
+            let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
+            keyspace.track_access_for(policy);
+            (0..uses).for_each(|_| fill(&mut keyspace, "early", 4_000, Expiry::Never, 1));
+            (0..uses).for_each(|_| fill(&mut keyspace, "later", 2_000, Expiry::Never, 8));
+            assert_eq!(left_after(&mut keyspace, policy, 2_000, "later"), 2_000);
+        }
     }
 
     #[test]

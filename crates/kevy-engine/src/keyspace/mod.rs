@@ -33,6 +33,7 @@ mod garbage;
 mod growable;
 mod key_access;
 mod lending;
+mod lfu;
 mod object;
 mod part_expiry;
 mod prefetch;

@@ -21,6 +21,9 @@ const AHEAD: i32 = 4 * HALF_LIFE;
 const TICKS_PER_KEY: u64 = 16;
 /// A new key is used again. Where that is frequent, recency predicts better than counts, and fast ageing makes the policy LRU.
 const TICKS_PER_REUSE: u64 = 160;
+/// Once more than this part of new keys are used again, each counts for more, up to so many times.
+const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
+const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The lowest bit of a clock: the key has had a second access.
 const REUSED: u32 = 1;
 /// The history keeps an eighth of a half-life, which is so many bits of a clock less.
@@ -38,6 +41,10 @@ pub(super) struct TinyLfu {
     ticks: u64,
     /// Evictions that no reuse of a new key has been set against. Without any, new keys displace nothing and tell nothing.
     displaced: usize,
+    /// Reuses of new keys. Each eviction forgets a part, so these are about those of the last half of a turnover.
+    recent_reuses: f64,
+    /// How many evictions that is.
+    window: f64,
     /// The logarithm of the mean size of keys, once there are some.
     usual_size: Option<i32>,
     /// Counts of evicted keys, by hash. It has at most one slot for each key that is here.
@@ -88,7 +95,9 @@ impl TinyLfu {
     pub(super) fn touched(&mut self, clock: u32, bytes: usize) -> u32 {
         if clock & REUSED == 0 && self.displaced > 0 {
             self.displaced -= 1;
-            self.ticks += TICKS_PER_REUSE;
+            self.recent_reuses += 1.0;
+            let factor = self.recent_reuses / (self.window * USUAL_REUSE_RATE);
+            self.ticks += (TICKS_PER_REUSE as f64 * factor.clamp(1.0, MOST_REUSE_FACTOR)) as u64;
         }
         let weight = increased(weight(clock, self.age), self.step(bytes));
         clock_of(weight, self.age) | REUSED
@@ -102,6 +111,7 @@ impl TinyLfu {
 
     /// Before evictions among so many keys. A history of the wrong size is begun anew.
     pub(super) fn fit_history(&mut self, keys: usize) {
+        self.window = (keys / 2).max(1) as f64;
         if !(keys / 4..=keys / 2).contains(&self.history.len()) {
             self.history = vec![[Slot::default(); 2]; keys / 2 - keys / 16];
         }
@@ -110,6 +120,7 @@ impl TinyLfu {
     /// Keeps the count of an evicted key, in the place of a lower one.
     pub(super) fn remember(&mut self, hash: u64, clock: u32) {
         self.ticks += 1;
+        self.recent_reuses -= self.recent_reuses / self.window.max(1.0);
         self.displaced = (self.displaced + 1).min(2 * self.history.len());
         let (age, weight) = (self.age, weight(clock, self.age));
         let slots = self.bucket(hash).into_iter().flatten();
@@ -124,7 +135,7 @@ impl TinyLfu {
     }
 
     pub(super) fn forget(&mut self) {
-        (self.history, self.displaced) = (Vec::new(), 0);
+        (self.history, self.displaced, self.recent_reuses) = (Vec::new(), 0, 0.0);
     }
 
     fn bucket(&mut self, hash: u64) -> Option<&mut [Slot; 2]> {
@@ -240,6 +251,22 @@ mod tests {
             }
             assert!(expected.contains(&accesses), "{bytes}: {accesses}");
         }
+    }
+
+    #[test]
+    fn a_reuse_ages_counts_more_while_most_new_keys_have_one() {
+        let mut tiny = TinyLfu::default();
+        tiny.fit_history(1000);
+        // The ticks of the last reuse, when there is one for so many evictions.
+        let mut ticks = |evictions: u64| {
+            for _ in 0..5000 / evictions {
+                (0..evictions).for_each(|_| tiny.remember(1, 0));
+                tiny.ticks = 0;
+                tiny.touched(0, 100);
+            }
+            tiny.ticks
+        };
+        assert_eq!([10, 3, 1, 10].map(&mut ticks), [160, 320, 480, 160]);
     }
 
     #[test]

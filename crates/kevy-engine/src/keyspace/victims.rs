@@ -48,6 +48,8 @@ struct Candidate {
     score: i64,
     /// Of keys that were used alike the largest go first, since fewer of them make the same room. 0 stands for their mean.
     bytes: u32,
+    /// Under LFU they count so many times, by the key's idle time.
+    size_factor: u8,
     database: u32,
     place: Place,
 }
@@ -175,30 +177,35 @@ impl Sample<'_> {
         {
             return;
         }
-        let (score, bytes) = if self.policy.ranks_by_use() {
-            let is_exempt = self.reader.is_too_recent(entry);
+        let (score, bytes, size_factor) = if self.policy.ranks_by_use() {
+            let rank = self.reader.rank(entry);
+            let is_exempt = rank.is_too_recent;
             let bytes = if is_exempt { 0 } else { entry.memory_bytes() };
-            (self.reader.score(entry), bytes)
+            (rank.score, bytes, rank.size_factor)
         } else if self.policy == EvictionPolicy::VolatileTtl {
-            (entry.deadline_ms().map_or(0, i64::saturating_neg), 0)
+            (entry.deadline_ms().map_or(0, i64::saturating_neg), 0, 0)
         } else {
-            (0, 0)
+            (0, 0, 0)
         };
         self.candidates.push(Candidate {
             score,
             bytes: bytes.try_into().unwrap_or(u32::MAX),
+            size_factor,
             database,
             place,
         });
     }
 
-    /// Of the candidates that are ranked by size.
+    /// Of the candidates that are ranked by size, and at least 1.
     fn mean_bytes(&self) -> u32 {
+        if !self.policy.ranks_by_use() {
+            return 1;
+        }
         let sizes = self.candidates.iter().map(|of| u64::from(of.bytes));
         let (sum, count) = sizes.fold((0, 0), |(sum, count), bytes| {
             (sum + bytes, count + u64::from(bytes > 0))
         });
-        (sum / count.max(1)) as u32
+        (sum / count.max(1)).max(1) as u32
     }
 
     /// Takes one victim for each `per_victim` of `compared` keys. Three times as many set the bar.
@@ -207,8 +214,10 @@ impl Sample<'_> {
         let count = compared.div_ceil(per_victim).min(last + 1);
         let near = (compared * SAMPLE_FACTOR / per_victim).clamp(count, last + 1);
         let mean = self.mean_bytes();
-        let rank =
-            |of: &Candidate| Reverse((of.score, if of.bytes == 0 { mean } else { of.bytes }));
+        let rank = |of: &Candidate| {
+            let bytes = if of.bytes == 0 { mean } else { of.bytes };
+            Reverse((of.score, u64::from(bytes) * u64::from(of.size_factor)))
+        };
         let bar = self
             .candidates
             .select_nth_unstable_by_key(near - 1, rank)
