@@ -176,6 +176,13 @@ impl AccessReader {
         }
     }
 
+    /// The idle seconds that a score stands for under LRU, if such keys are ranked by size.
+    #[inline]
+    pub(super) fn ranked_idle_seconds(&self, score: i64) -> Option<u64> {
+        let idle = (score + self.now.0 / 1000) as u64;
+        (matches!(self.meaning, Meaning::Lru) && idle >= RECENT_SECONDS.into()).then_some(idle)
+    }
+
     #[inline]
     pub(super) fn rank(&self, entry: &Entry) -> Rank {
         let clock = entry.clock();

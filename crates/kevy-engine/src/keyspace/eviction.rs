@@ -276,6 +276,23 @@ mod tests {
     }
 
     #[test]
+    fn a_size_outweighs_only_a_small_difference_in_idle_time() {
+        for (large_at, small_left) in [(-70, 40), (-55, 8)] {
+            let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLru);
+            fill(&mut keyspace, "small", 40, Expiry::Never, -91);
+            fill(
+                &mut keyspace,
+                &"large".repeat(100),
+                56,
+                Expiry::Never,
+                large_at,
+            );
+            fill(&mut keyspace, "busy", 384, Expiry::Never, 1);
+            assert_eq!(left_after(&mut keyspace, policy, 32, "small"), small_left);
+        }
+    }
+
+    #[test]
     fn large_keys_that_may_be_busy_go_no_sooner_than_others() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
@@ -322,17 +339,17 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_yields_more_victims_if_they_are_all_as_bad() {
+    fn a_sample_yields_more_victims_if_all_keys_were_used_just_now() {
         let victims = |seconds: i64| {
             let mut keyspace = Keyspace::new(7);
             for second in 0..seconds {
                 let (prefix, count) = (alloc::format!("{second}:"), 480 / seconds as usize);
                 fill(&mut keyspace, &prefix, count, Expiry::Never, second);
             }
-            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(999));
+            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(seconds));
             victims.unwrap().keys.len()
         };
-        assert_eq!([1, 5, 6, 480].map(victims), [96, 96, 32, 32]);
+        assert_eq!([1, 5, 6, 480].map(victims), [96, 32, 32, 32]);
     }
 
     #[test]

@@ -14,6 +14,8 @@ const VICTIMS: usize = 32;
 const SAMPLE_FACTOR: usize = 3;
 /// Victims of equal scores are at most this part of a sample, so that their sizes still decide.
 const TIED_PART: usize = 5;
+/// Under LRU, a size changes how long a key counts as idle by at most this part. So it decides only between keys of a similar age.
+const SIZE_PART: u32 = 5;
 /// More samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
 /// Where few keys may go, a smaller sample will do once so many entries were looked at.
@@ -208,6 +210,27 @@ impl Sample<'_> {
         (sum / count.max(1)).max(1) as u32
     }
 
+    /// Under LRU, orders the `near` candidates that reach `bar` by idle time and size. Says whether it has.
+    fn weigh_by_size(&mut self, near: usize, bar: i64, mean: u32) -> bool {
+        let reader = self.reader;
+        if !self.policy.ranks_by_use() || reader.ranked_idle_seconds(bar).is_none() {
+            return false;
+        }
+        let (least, most) = (
+            mean - mean / (SIZE_PART + 1),
+            mean.saturating_add(mean / SIZE_PART),
+        );
+        self.candidates[..near].sort_unstable_by_key(|of| {
+            // A key's idle time is half a second more than its clock says, on average.
+            let half_seconds = 2 * reader.ranked_idle_seconds(of.score).unwrap_or(0) + 1;
+            Reverse((
+                half_seconds * u64::from(of.bytes.clamp(least, most)),
+                of.bytes,
+            ))
+        });
+        true
+    }
+
     /// Takes one victim for each `per_victim` of `compared` keys. Three times as many set the bar.
     fn worst(mut self, compared: usize, per_victim: usize) -> Option<Victims> {
         let last = self.candidates.len().checked_sub(1)?;
@@ -227,10 +250,14 @@ impl Sample<'_> {
             .select_nth_unstable_by_key(count - 1, rank)
             .1
             .score;
-        // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields more.
-        let most = if cut == bar { near } else { count };
-        self.candidates[..most].sort_unstable_by_key(rank);
-        let count = (compared / TIED_PART).clamp(count, most);
+        let count = if self.weigh_by_size(near, bar, mean) {
+            count
+        } else {
+            // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields more.
+            let most = if cut == bar { near } else { count };
+            self.candidates[..most].sort_unstable_by_key(rank);
+            (compared / TIED_PART).clamp(count, most)
+        };
         let victims = &self.candidates[..count];
         let entry = |of: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
             let table = self.keyspace.table_of(of.database)?;
