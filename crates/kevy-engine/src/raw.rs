@@ -12,17 +12,18 @@ use core::ptr::NonNull;
 pub(crate) use thin::{ShortBytes, Thin};
 
 /// The length of a [`TaggedBox`] that holds no bytes, but a value.
-const VALUE: u32 = u32::MAX;
+const VALUE: u64 = (1 << LENGTH_BITS) - 1;
+const LENGTH_BITS: u32 = 30;
 /// How many bytes a [`TaggedBox`] can hold.
 pub(crate) const TAGGED_BYTES: usize = VALUE as usize - 1;
 
-/// A `Box<[u8]>` of less than 4 GiB, or a `Box<T>`. The other half of its length word is the owner's: what is kept there neither
+/// A `Box<[u8]>` of less than 1 GiB, or a `Box<T>`. The other 34 bits of its length word are the owner's: what is kept there neither
 /// enlarges the allocation nor needs a second cache line.
 pub(crate) struct TaggedBox<T> {
-    /// Invariant: if `length` is [`VALUE`], a `Box<T>` that nothing else owns. Otherwise, with `length`, such a `Box<[u8]>`.
+    /// Invariant: if the length is [`VALUE`], a `Box<T>` that nothing else owns. Otherwise, with the length, such a `Box<[u8]>`.
     start: NonNull<u8>,
-    length: u32,
-    pub(crate) tag: u32,
+    /// `[tag: 34 bits][length: 30]`
+    word: u64,
     value: PhantomData<Box<T>>,
 }
 
@@ -44,27 +45,35 @@ impl<T> TaggedBox<T> {
     /// # Panics
     /// If they are more than [`TAGGED_BYTES`].
     #[inline]
-    pub(crate) fn concat(parts: &[&[u8]], tag: u32) -> Self {
+    pub(crate) fn concat(parts: &[&[u8]], tag: u64) -> Self {
         let mut bytes = Vec::with_capacity(parts.iter().map(|part| part.len()).sum());
         for part in parts.iter().filter(|part| !part.is_empty()) {
             bytes.extend_from_slice(part);
         }
         assert!(bytes.len() <= TAGGED_BYTES);
         Self {
-            length: bytes.len() as u32,
+            word: tag << LENGTH_BITS | bytes.len() as u64,
             start: NonNull::from(Box::leak(bytes.into_boxed_slice())).cast(),
-            tag,
             value: PhantomData,
         }
     }
 
-    pub(crate) fn of_value(value: T, tag: u32) -> Self {
+    pub(crate) fn of_value(value: T, tag: u64) -> Self {
         Self {
             start: NonNull::from(Box::leak(Box::new(value))).cast(),
-            length: VALUE,
-            tag,
+            word: tag << LENGTH_BITS | VALUE,
             value: PhantomData,
         }
+    }
+
+    #[inline]
+    pub(crate) fn tag(&self) -> u64 {
+        self.word >> LENGTH_BITS
+    }
+
+    #[inline]
+    pub(crate) fn set_tag(&mut self, tag: u64) {
+        self.word = tag << LENGTH_BITS | self.word & VALUE;
     }
 
     #[inline]
@@ -91,12 +100,12 @@ impl<T> TaggedBox<T> {
 
     #[inline]
     fn pointer(&self) -> Content<NonNull<[u8]>, NonNull<T>> {
-        if self.length == VALUE {
+        let length = self.word & VALUE;
+        if length == VALUE {
             core::hint::cold_path();
             return Content::Value(self.start.cast());
         }
-        let length = self.length as usize;
-        Content::Bytes(NonNull::slice_from_raw_parts(self.start, length))
+        Content::Bytes(NonNull::slice_from_raw_parts(self.start, length as usize))
     }
 }
 
@@ -116,15 +125,15 @@ impl<T> Drop for TaggedBox<T> {
 impl<T: Clone> Clone for TaggedBox<T> {
     fn clone(&self) -> Self {
         match self.get() {
-            Content::Bytes(bytes) => Self::concat(&[bytes], self.tag),
-            Content::Value(value) => Self::of_value(value.clone(), self.tag),
+            Content::Bytes(bytes) => Self::concat(&[bytes], self.tag()),
+            Content::Value(value) => Self::of_value(value.clone(), self.tag()),
         }
     }
 }
 
 impl<T: fmt::Debug> fmt::Debug for TaggedBox<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (self.tag, self.get()).fmt(f)
+        (self.tag(), self.get()).fmt(f)
     }
 }
 
@@ -156,11 +165,13 @@ mod tests {
         for bytes in [&b""[..], b"bytes", &[7; 2000]] {
             let mut first = TaggedBox::<()>::concat(&[bytes], 7);
             let second = first.clone();
+            first.set_tag((1 << 34) - 1);
+            assert_eq!((first.get(), first.tag() + 1), (second.get(), 1 << 34));
             if let Content::Bytes(bytes) = first.get_mut() {
                 bytes.fill(0);
             }
             drop(first);
-            assert_eq!((second.get(), second.tag), (Content::Bytes(bytes), 7));
+            assert_eq!((second.get(), second.tag()), (Content::Bytes(bytes), 7));
         }
     }
 
@@ -169,7 +180,7 @@ mod tests {
         let value = Arc::new(5);
         let first = TaggedBox::of_value(Arc::clone(&value), 9);
         let second = first.clone();
-        assert_eq!((second.get(), second.tag), (Content::Value(&value), 9));
+        assert_eq!((second.get(), second.tag()), (Content::Value(&value), 9));
         assert_eq!(Arc::strong_count(&value), 3);
         drop((first, second));
         assert_eq!(Arc::strong_count(&value), 1);

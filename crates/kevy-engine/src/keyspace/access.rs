@@ -1,6 +1,6 @@
-//! When and how often a key was used: 24 bits per key, read by eviction and `OBJECT IDLETIME` and `OBJECT FREQ`.
+//! When and how often a key was used: 26 bits per key, read by eviction and `OBJECT IDLETIME` and `OBJECT FREQ`.
 //!
-//! Under an LRU policy they are the Unix second of the last access; under an LFU policy a logarithmic counter
+//! Under an LRU policy they are the time of the last access, in quarters of a second; under an LFU policy a logarithmic counter
 //! that decays by the minute ([`lfu`]), as Redis documents them
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>). [`TinyLfu`] gives them a third meaning.
 
@@ -13,16 +13,19 @@ use kevy_proto::resp::Args;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Now, UnixMillis};
 
-/// The bits of an access clock.
-pub(super) const CLOCK_MASK: u32 = 0x00ff_ffff;
+pub(super) const CLOCK_BITS: u32 = 26;
+pub(super) const CLOCK_MASK: u32 = (1 << CLOCK_BITS) - 1;
+/// Under LRU. Whole seconds say little in a cache that turns over in two.
+pub(super) const TICKS_PER_SECOND: u32 = 4;
+const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
 /// For so many minutes after a reading began, later accesses are not taken for very old ones.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
-/// Younger keys are not ranked by size. Their second holds so much of the cache that the mix of sizes would swing, and leave gaps.
-const RECENT_SECONDS: u32 = 2;
+/// Younger keys are not ranked by size. Their tick holds so much of the cache that the mix of sizes would swing, and leave gaps.
+const RECENT_TICKS: u32 = 2;
 /// Under LFU, the idle time of a key that was used once counts so many times that of a key that has decayed to its counter.
-const NEW_KEY_FACTOR: u8 = 4;
+const NEW_KEY_FACTOR: u32 = 4;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
 
@@ -60,17 +63,6 @@ enum Meaning {
     TinyLfu { age: u32 },
 }
 
-/// How soon a key goes.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Rank {
-    /// The larger, the sooner. Scores of other moments and keyspaces compare with it.
-    pub(super) score: i64,
-    /// Of keys with one score, those go first whose size times this is largest.
-    pub(super) size_factor: u8,
-    /// The clock has had no time to tell it from a busy key: it was used seconds ago, or is new in this minute.
-    pub(super) is_too_recent: bool,
-}
-
 /// Keeps the access clocks of a keyspace.
 #[derive(Clone, Debug)]
 pub(super) struct Tracker {
@@ -103,7 +95,7 @@ impl Tracker {
     #[inline]
     pub(super) fn fresh(&mut self, hash: u64, bytes: usize, now: Now) -> u32 {
         match (self.tracking, &mut self.tiny) {
-            (AccessTracking::Lru, _) => seconds(now.unix),
+            (AccessTracking::Lru, _) => ticks(now.unix),
             (AccessTracking::Lfu, None) => lfu::pack(FIRST_COUNT, now.unix),
             (AccessTracking::Lfu, Some(tiny)) => tiny.fresh(hash, bytes),
         }
@@ -113,7 +105,7 @@ impl Tracker {
     #[inline]
     pub(super) fn touched(&mut self, entry: &Entry, now: Now, rng: &mut Rng) -> u32 {
         match self.tracking {
-            AccessTracking::Lru => seconds(now.unix),
+            AccessTracking::Lru => ticks(now.unix),
             AccessTracking::Lfu => self.counted(entry, now.unix, rng),
         }
     }
@@ -134,11 +126,11 @@ impl Tracker {
     /// The clock of a key that was used so. What is not tracked here counts as a new key's.
     pub(super) fn restored(&self, access: Access, now: UnixMillis) -> u32 {
         let (idle_seconds, count) = match access {
-            Access::Idle(seconds) => (seconds.min(CLOCK_MASK), FIRST_COUNT),
+            Access::Idle(seconds) => (seconds.min(MOST_IDLE_SECONDS), FIRST_COUNT),
             Access::Frequency(count) => (0, count),
         };
         match self.meaning() {
-            Meaning::Lru => seconds(now).wrapping_sub(idle_seconds) & CLOCK_MASK,
+            Meaning::Lru => ticks(now).wrapping_sub(idle_seconds * TICKS_PER_SECOND) & CLOCK_MASK,
             Meaning::Lfu { .. } => lfu::pack(count, now),
             Meaning::TinyLfu { age } => tiny_lfu::restored(count, age),
         }
@@ -166,7 +158,7 @@ impl AccessReader {
         match self.meaning {
             Meaning::Lru => {
                 let idle = idle_seconds(clock, self.now);
-                let is_later = idle > CLOCK_MASK - READING_MINUTES * 60;
+                let is_later = idle > MOST_IDLE_SECONDS - READING_MINUTES * 60;
                 Access::Idle(if is_later { 0 } else { idle })
             }
             Meaning::Lfu { decay_minutes } => {
@@ -176,42 +168,51 @@ impl AccessReader {
         }
     }
 
-    /// The idle seconds that a score stands for under LRU, if such keys are ranked by size.
+    /// The idle time that a score stands for. None unless it is one of LRU.
     #[inline]
-    pub(super) fn ranked_idle_seconds(&self, score: i64) -> Option<u64> {
-        let idle = (score + self.now.0 / 1000) as u64;
-        (matches!(self.meaning, Meaning::Lru) && idle >= RECENT_SECONDS.into()).then_some(idle)
+    pub(super) fn idle_ticks(&self, score: i64) -> Option<u32> {
+        matches!(self.meaning, Meaning::Lru).then(|| (score + unix_ticks(self.now)) as u32)
     }
 
-    #[inline]
-    pub(super) fn rank(&self, entry: &Entry) -> Rank {
+    /// A score and a weight: the larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
+    ///
+    /// The weight is its size, since fewer large keys make the same room. It is `mean_bytes` if the clock has had no time to tell it
+    /// from a busy key. Under LFU it grows with the idle time.
+    #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
+    #[inline(always)]
+    pub(super) fn rank(&self, entry: &Entry, mean_bytes: u32) -> (i64, u32) {
         let clock = entry.clock();
+        let bytes = || entry.memory_bytes().try_into().unwrap_or(u32::MAX);
         match self.meaning {
             Meaning::Lru => {
-                let idle = idle_seconds(clock, self.now);
-                Rank {
-                    score: i64::from(idle) - self.now.0 / 1000,
-                    size_factor: 1,
-                    is_too_recent: idle < RECENT_SECONDS,
-                }
+                let idle = ticks(self.now).wrapping_sub(clock) & CLOCK_MASK;
+                // Another shard's clock may be ahead, or this one was set back.
+                let is_later = idle > CLOCK_MASK - READING_MINUTES * 60 * TICKS_PER_SECOND;
+                let idle = if is_later { 0 } else { idle };
+                let weight = if idle < RECENT_TICKS {
+                    mean_bytes
+                } else {
+                    bytes()
+                };
+                (i64::from(idle) - unix_ticks(self.now), weight)
             }
             Meaning::Lfu { decay_minutes } => {
                 let read = lfu::read(clock, self.now, decay_minutes);
-                let has_first_count = read.count == FIRST_COUNT;
-                let is_new = has_first_count && read.idle_minutes == 0;
+                let is_new = read.count == FIRST_COUNT && read.idle_minutes == 0;
                 // A key that has just decayed to a new key's counter was used twice, perhaps a moment ago. It is no worse.
                 let idle = i64::from(read.idle_minutes + u32::from(is_new));
-                Rank {
-                    score: idle - self.now.0 / 60_000 - (i64::from(read.count) << 32),
-                    size_factor: (read.idle_ticks + 1) * if is_new { NEW_KEY_FACTOR } else { 1 },
-                    is_too_recent: is_new,
-                }
+                let score = idle - self.now.0 / 60_000 - (i64::from(read.count) << 32);
+                let bytes = if is_new {
+                    mean_bytes.saturating_mul(NEW_KEY_FACTOR)
+                } else {
+                    bytes()
+                };
+                (score, bytes.saturating_mul(u32::from(read.idle_ticks) + 1))
             }
-            Meaning::TinyLfu { age } => Rank {
-                score: -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),
-                size_factor: 1,
-                is_too_recent: false,
-            },
+            Meaning::TinyLfu { age } => (
+                -i64::from(tiny_lfu::weight(clock, age)) - i64::from(age),
+                bytes(),
+            ),
         }
     }
 }
@@ -324,10 +325,10 @@ impl Keyspace {
     }
 }
 
-/// Seconds since the last access, by a clock kept under LRU.
+/// How often the second has changed since the last access, by a clock kept under LRU.
 #[inline]
 pub(super) fn idle_seconds(clock: u32, now: UnixMillis) -> u32 {
-    seconds(now).wrapping_sub(clock) & CLOCK_MASK
+    (ticks(now) / TICKS_PER_SECOND).wrapping_sub(clock / TICKS_PER_SECOND) & MOST_IDLE_SECONDS
 }
 
 /// The counter of a clock kept under LFU, with the default decay.
@@ -336,8 +337,13 @@ pub(super) fn frequency(clock: u32, now: UnixMillis) -> u8 {
 }
 
 #[inline]
-fn seconds(now: UnixMillis) -> u32 {
-    (now.0 / 1000) as u32 & CLOCK_MASK
+fn ticks(now: UnixMillis) -> u32 {
+    unix_ticks(now) as u32 & CLOCK_MASK
+}
+
+#[inline]
+fn unix_ticks(now: UnixMillis) -> i64 {
+    now.0 / i64::from(1000 / TICKS_PER_SECOND)
 }
 
 #[cfg(test)]
@@ -376,6 +382,8 @@ mod tests {
         assert_eq!(read(&keyspace, b"k", -60), Idle(0));
         keyspace.restore_access(b"k", Idle(100), at(0).unix);
         assert_eq!(read(&keyspace, b"k", 1), Idle(101));
+        keyspace.restore_access(b"k", Idle(190 * 86_400), at(0).unix);
+        assert_eq!(read(&keyspace, b"k", 1), Idle(190 * 86_400 + 1));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Most keys hold a short string, so every byte and every pointer counts:
 //!
 //! ```text
-//! tag:   [access clock: 24 bits][key length: 5][encoding: 2][has a deadline: 1]
+//! tag:   [access clock: 26 bits][key length: 5][encoding: 2][has a deadline: 1]
 //! bytes: [key length: varint, if the tag cannot hold it][deadline: 8, if flagged][key][value]
 //! ```
 
@@ -15,7 +15,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// Flag: the eight bytes of a deadline precede the key.
-const HAS_DEADLINE: u32 = 1;
+const HAS_DEADLINE: u64 = 1;
 /// Where the parts of the tag begin.
 const ENCODING_SHIFT: u32 = 1;
 const KEY_LENGTH_SHIFT: u32 = 3;
@@ -49,17 +49,17 @@ pub(super) struct Parts<'a> {
     pub(super) encoding: Encoding,
     /// Unix milliseconds.
     pub(super) deadline: Option<i64>,
-    /// 24 bits.
+    /// 26 bits.
     pub(super) clock: u32,
 }
 
 impl Parts<'_> {
     #[inline]
-    fn tag(&self) -> u32 {
-        u32::from(self.deadline.is_some())
-            | (self.encoding as u32) << ENCODING_SHIFT
-            | (self.key.len().min(LONG_KEY_BYTES) as u32) << KEY_LENGTH_SHIFT
-            | self.clock << CLOCK_SHIFT
+    fn tag(&self) -> u64 {
+        u64::from(self.deadline.is_some())
+            | (self.encoding as u64) << ENCODING_SHIFT
+            | (self.key.len().min(LONG_KEY_BYTES) as u64) << KEY_LENGTH_SHIFT
+            | u64::from(self.clock) << CLOCK_SHIFT
     }
 
     /// Whether they are kept as a long string, where values of `large_bytes` are large. Its pieces rebuild a raw string.
@@ -79,7 +79,7 @@ struct Layout {
 
 impl Layout {
     #[inline]
-    fn of(tag: u32, bytes: &[u8]) -> Self {
+    fn of(tag: u64, bytes: &[u8]) -> Self {
         let short = usize::from(tag as u8 >> KEY_LENGTH_SHIFT);
         let (key_len, varint) = if short < LONG_KEY_BYTES {
             (short, 0)
@@ -131,7 +131,7 @@ impl Blob {
     /// Replaces everything but the key, if the size stays the same and nobody needs the bytes. Says whether it has.
     #[inline]
     pub(super) fn overwrite(&mut self, parts: Parts<'_>) -> bool {
-        let (tag, has_deadline) = (self.0.tag, self.has_deadline());
+        let (tag, has_deadline) = (self.0.tag(), self.has_deadline());
         match self.0.get_mut() {
             Content::Bytes(bytes) => {
                 let layout = Layout::of(tag, bytes);
@@ -152,7 +152,7 @@ impl Blob {
                 long.deadline = parts.deadline;
             }
         }
-        self.0.tag = parts.tag();
+        self.0.set_tag(parts.tag());
         true
     }
 
@@ -161,7 +161,7 @@ impl Blob {
     pub fn key(&self) -> &[u8] {
         match self.0.get() {
             Content::Bytes(bytes) => {
-                let layout = Layout::of(self.0.tag, bytes);
+                let layout = Layout::of(self.0.tag(), bytes);
                 &bytes[layout.key_start..layout.value_start]
             }
             Content::Value(long) => &long.key,
@@ -198,7 +198,7 @@ impl Blob {
     #[inline]
     pub fn value(&self) -> &[u8] {
         match self.0.get() {
-            Content::Bytes(bytes) => &bytes[Layout::of(self.0.tag, bytes).value_start..],
+            Content::Bytes(bytes) => &bytes[Layout::of(self.0.tag(), bytes).value_start..],
             Content::Value(long) => long.value.bytes(),
         }
     }
@@ -229,7 +229,7 @@ impl Blob {
         }
         match self.0.get() {
             Content::Bytes(bytes) => {
-                let start = Layout::of(self.0.tag, bytes).key_start - DEADLINE_BYTES;
+                let start = Layout::of(self.0.tag(), bytes).key_start - DEADLINE_BYTES;
                 Some(i64::from_le_bytes(*bytes[start..].first_chunk()?))
             }
             Content::Value(long) => long.deadline,
@@ -238,11 +238,12 @@ impl Blob {
 
     /// Changes the deadline. A short string is copied if it had none before or shall have none.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
-        let (tag, has_deadline) = (self.0.tag, self.has_deadline());
+        let (tag, has_deadline) = (self.0.tag(), self.has_deadline());
         match (self.0.get_mut(), deadline) {
             (Content::Value(long), _) => {
                 long.deadline = deadline;
-                self.0.tag = tag & !HAS_DEADLINE | u32::from(deadline.is_some());
+                self.0
+                    .set_tag(tag & !HAS_DEADLINE | u64::from(deadline.is_some()));
             }
             (Content::Bytes(bytes), Some(at)) if has_deadline => {
                 Layout::of(tag, bytes).write_deadline(bytes, at);
@@ -257,23 +258,24 @@ impl Blob {
 
     /// How the value was set.
     pub(super) fn encoding(&self) -> Encoding {
-        match (self.0.tag >> ENCODING_SHIFT) & 3 {
+        match (self.0.tag() >> ENCODING_SHIFT) & 3 {
             0 => Encoding::Int,
             1 => Encoding::Embstr,
             _ => Encoding::Raw,
         }
     }
 
-    /// The access clock: 24 bits.
+    /// The access clock: 26 bits.
     #[inline]
     pub(super) fn clock(&self) -> u32 {
-        self.0.tag >> CLOCK_SHIFT
+        (self.0.tag() >> CLOCK_SHIFT) as u32
     }
 
-    /// Sets the access clock: 24 bits.
+    /// Sets the access clock: 26 bits.
     #[inline]
     pub(super) fn set_clock(&mut self, clock: u32) {
-        self.0.tag = u32::from(self.0.tag as u8) | clock << CLOCK_SHIFT;
+        self.0
+            .set_tag(u64::from(self.0.tag() as u8) | u64::from(clock) << CLOCK_SHIFT);
     }
 
     /// Everything, to build another blob from.
@@ -300,7 +302,7 @@ impl Blob {
 
     #[inline]
     fn has_deadline(&self) -> bool {
-        self.0.tag & HAS_DEADLINE != 0
+        self.0.tag() & HAS_DEADLINE != 0
     }
 }
 
@@ -316,7 +318,7 @@ mod tests {
             value,
             encoding: Encoding::Raw,
             deadline,
-            clock: 0x00ab_cdef,
+            clock: 0x03ab_cdef,
         }
     }
 
@@ -330,7 +332,7 @@ mod tests {
                 assert_eq!(blob.value(), b"value");
                 assert_eq!(blob.deadline(), deadline);
                 assert_eq!(blob.encoding(), Encoding::Raw);
-                assert_eq!(blob.clock(), 0x00ab_cdef);
+                assert_eq!(blob.clock(), 0x03ab_cdef);
                 let varint = if key_len > 30 { varint_len(key_len) } else { 0 };
                 let expected = varint + key_len + 5 + usize::from(deadline.is_some()) * 8;
                 assert!(matches!(blob.0.get(), Content::Bytes(all) if all.len() == expected));

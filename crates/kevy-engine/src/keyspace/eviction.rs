@@ -277,19 +277,47 @@ mod tests {
 
     #[test]
     fn a_size_outweighs_only_a_small_difference_in_idle_time() {
-        for (large_at, small_left) in [(-70, 40), (-55, 8)] {
+        for (large_at, small_left) in [(-70, 32), (-55, 0)] {
             let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLru);
-            fill(&mut keyspace, "small", 40, Expiry::Never, -91);
+            fill(&mut keyspace, "small", 32, Expiry::Never, -91);
             fill(
                 &mut keyspace,
                 &"large".repeat(100),
-                56,
+                64,
                 Expiry::Never,
                 large_at,
             );
             fill(&mut keyspace, "busy", 384, Expiry::Never, 1);
             assert_eq!(left_after(&mut keyspace, policy, 32, "small"), small_left);
         }
+    }
+
+    #[test]
+    fn of_keys_that_were_used_in_one_second_the_earlier_go_first() {
+        let (mut keyspace, effects) = (Keyspace::new(7), &mut Effects::off());
+        fill(&mut keyspace, "early", 4_000, Expiry::Never, 8);
+        let unix = UnixMillis(8_250);
+        for n in 0..2_000 {
+            let key = alloc::format!("later{n}");
+            keyspace.set_string(
+                key.as_bytes(),
+                b"v",
+                Expiry::Never,
+                Now { unix, ..at(0) },
+                effects,
+            );
+        }
+        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "later");
+        assert_eq!(left, 2_000);
+    }
+
+    #[test]
+    fn keys_that_were_used_after_the_moment_of_the_choice_count_as_busy() {
+        let mut keyspace = Keyspace::new(7);
+        fill(&mut keyspace, "unused", 4_000, Expiry::Never, 1);
+        fill(&mut keyspace, "busy", 2_000, Expiry::Never, 10);
+        let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");
+        assert_eq!(left, 2_000);
     }
 
     #[test]
@@ -304,7 +332,7 @@ mod tests {
                     &alloc::format!("{prefix}{n}:"),
                     1,
                     Expiry::Never,
-                    8,
+                    9,
                 );
             }
             let left = left_after(&mut keyspace, policy, 1_200, &large);
@@ -339,17 +367,17 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_yields_more_victims_if_all_keys_were_used_just_now() {
-        let victims = |seconds: i64| {
+    fn a_sample_yields_more_victims_if_they_are_about_as_bad() {
+        // So many of 480 keys were set at second 0, and the others at `later`.
+        let victims = |(early, later, now): (usize, i64, i64)| {
             let mut keyspace = Keyspace::new(7);
-            for second in 0..seconds {
-                let (prefix, count) = (alloc::format!("{second}:"), 480 / seconds as usize);
-                fill(&mut keyspace, &prefix, count, Expiry::Never, second);
-            }
-            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(seconds));
+            fill(&mut keyspace, "early", early, Expiry::Never, 0);
+            fill(&mut keyspace, "later", 480 - early, Expiry::Never, later);
+            let victims = keyspace.choose_victims(EvictionPolicy::AllKeysLru, at(now));
             victims.unwrap().keys.len()
         };
-        assert_eq!([1, 5, 6, 480].map(victims), [96, 32, 32, 32]);
+        let cases = [(40, 0, 0), (96, 9, 9), (40, 3, 9), (40, 4, 9), (40, 1, 1)];
+        assert_eq!(cases.map(victims), [96, 64, 64, 32, 32]);
     }
 
     #[test]

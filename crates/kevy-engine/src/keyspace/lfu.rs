@@ -1,17 +1,17 @@
 //! The access clock under an LFU policy: a logarithmic counter, and when the key was last used (decision 0026).
 //!
 //! ```text
-//! a counter below 16:  [minute: 15][0][counter: 4][tick within the minute: 4]
-//! any other:           [minute: 15][1][counter: 8]
+//! a counter below 16:  [minute: 17][0][counter: 4][tick within the minute: 4]
+//! any other:           [minute: 17][1][counter: 8]
 //! ```
 
-use super::access::READING_MINUTES;
+use super::access::{CLOCK_MASK, READING_MINUTES};
 use kevy_proto::time::UnixMillis;
 
 const TICKS_PER_MINUTE: u32 = 16;
 const TICK_MS: i64 = 60_000 / TICKS_PER_MINUTE as i64;
 const MINUTE_SHIFT: u32 = 9;
-const MINUTE_MASK: u32 = 0x7fff;
+const MINUTE_MASK: u32 = CLOCK_MASK >> MINUTE_SHIFT;
 const HAS_HIGH_COUNT: u32 = 1 << 8;
 /// Keys that were idle for longer differ in their counters or minutes.
 const MOST_IDLE_TICKS: u32 = 2 * TICKS_PER_MINUTE;
@@ -66,12 +66,11 @@ fn minute_and_tick(now: UnixMillis) -> (u32, u32) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::access::CLOCK_MASK;
     use super::*;
 
     /// So many seconds after the last minute before the clock wraps has begun.
     fn at(seconds: i64) -> UnixMillis {
-        UnixMillis((900 * 32_768 - 1) * 60_000 + seconds * 1000)
+        UnixMillis((230 * 131_072 - 1) * 60_000 + seconds * 1000)
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Memory comes in steps of 16 bytes, so the struct is kept at 48. A short key lies inside of it. A longer one has an allocation
 //! of its own, as has one with a deadline, which few such keys have.
 
+use super::access::{CLOCK_BITS, CLOCK_MASK};
 use super::entry::Value;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,16 +20,16 @@ pub struct Object {
     pub(super) value: Value,
 }
 
-/// The key, its deadline and the 24 bits of its access clock.
+/// The key, its deadline and the 26 bits of its access clock.
 #[derive(Clone, Debug)]
 enum Head {
     Inline {
-        clock: [u8; 3],
-        length: u8,
+        /// `[the key's length: 6 bits][clock: 26]`
+        word: [u8; 4],
         key: [u8; INLINE_KEY_BYTES],
     },
     Allocated {
-        clock: [u8; 3],
+        word: [u8; 4],
         has_deadline: bool,
         /// `[deadline: 8, Unix milliseconds, if there is one][key]`
         bytes: Box<[u8]>,
@@ -46,7 +47,9 @@ impl Object {
     #[inline]
     pub fn key(&self) -> &[u8] {
         match &self.head {
-            Head::Inline { length, key, .. } => &key[..usize::from(*length)],
+            Head::Inline { word, key } => {
+                &key[..(u32::from_le_bytes(*word) >> CLOCK_BITS) as usize]
+            }
             Head::Allocated {
                 has_deadline,
                 bytes,
@@ -92,14 +95,14 @@ impl Object {
 
     #[inline]
     pub(super) fn clock(&self) -> u32 {
-        let (Head::Inline { clock, .. } | Head::Allocated { clock, .. }) = &self.head;
-        u32::from_le_bytes([clock[0], clock[1], clock[2], 0])
+        let (Head::Inline { word, .. } | Head::Allocated { word, .. }) = &self.head;
+        u32::from_le_bytes(*word) & CLOCK_MASK
     }
 
     #[inline]
-    pub(super) fn set_clock(&mut self, new: u32) {
-        let (Head::Inline { clock, .. } | Head::Allocated { clock, .. }) = &mut self.head;
-        *clock = three_bytes(new);
+    pub(super) fn set_clock(&mut self, clock: u32) {
+        let (Head::Inline { word, .. } | Head::Allocated { word, .. }) = &mut self.head;
+        *word = (u32::from_le_bytes(*word) & !CLOCK_MASK | clock & CLOCK_MASK).to_le_bytes();
     }
 
     /// Bytes of the key's allocation.
@@ -113,11 +116,12 @@ impl Object {
 
 impl Head {
     fn new(name: &[u8], deadline: Option<i64>, clock: u32) -> Self {
-        let clock = three_bytes(clock);
+        let clock = clock & CLOCK_MASK;
         if deadline.is_none() && name.len() <= INLINE_KEY_BYTES {
-            let (length, mut key) = (name.len() as u8, [0; INLINE_KEY_BYTES]);
+            let word = ((name.len() as u32) << CLOCK_BITS | clock).to_le_bytes();
+            let mut key = [0; INLINE_KEY_BYTES];
             key[..name.len()].copy_from_slice(name);
-            return Self::Inline { clock, length, key };
+            return Self::Inline { word, key };
         }
         let has_deadline = deadline.is_some();
         let mut bytes = Vec::with_capacity(usize::from(has_deadline) * DEADLINE_BYTES + name.len());
@@ -126,17 +130,11 @@ impl Head {
         }
         bytes.extend_from_slice(name);
         Self::Allocated {
-            clock,
+            word: clock.to_le_bytes(),
             has_deadline,
             bytes: bytes.into_boxed_slice(),
         }
     }
-}
-
-#[inline]
-fn three_bytes(clock: u32) -> [u8; 3] {
-    let [low, middle, high, _] = clock.to_le_bytes();
-    [low, middle, high]
 }
 
 #[cfg(test)]
@@ -152,6 +150,8 @@ mod tests {
     fn deadlines_come_and_go() {
         for key in [&b""[..], b"key", &[b'k'; 19], &[b'k'; 20]] {
             let mut object = Object::new(key, Value::String(Vec::new()), None, 7);
+            assert_eq!(object.clock(), 7);
+            object.set_clock(CLOCK_MASK);
             for deadline in [None, Some(1), Some(i64::MIN), None, Some(i64::MAX)] {
                 object.set_deadline(deadline);
                 assert_eq!((object.key(), object.deadline()), (key, deadline));
@@ -159,7 +159,7 @@ mod tests {
             object.set_key(b"other");
             let found = (object.key(), object.deadline());
             assert_eq!(found, (&b"other"[..], Some(i64::MAX)));
-            assert_eq!(object.clock(), 7);
+            assert_eq!(object.clock(), CLOCK_MASK);
         }
     }
 }

@@ -96,7 +96,7 @@ impl Keyspace {
         };
         let before = entry.clock();
         let after = self.tracker.touched(entry, now, &mut self.rng);
-        // Most accesses fall into the same second: spare the write.
+        // Most accesses fall into the same tick: spare the write.
         if after != before {
             entry.set_clock(after);
         }

@@ -1,5 +1,6 @@
 //! Finds the keys that a policy would miss least: the worst of one large sample over all databases (decision 0026).
 
+use super::access::TICKS_PER_SECOND;
 use super::expiry::Deadlines;
 use super::{AccessReader, AccessTracking, Entry, EvictionPolicy, Keyspace};
 use crate::segmented::{Keyed, Place, SegmentedTable};
@@ -16,6 +17,7 @@ const SAMPLE_FACTOR: usize = 3;
 const TIED_PART: usize = 5;
 /// Under LRU, a size changes how long a key counts as idle by at most this part. So it decides only between keys of a similar age.
 const SIZE_PART: u32 = 5;
+const MOST_MEAN_BYTES: usize = 1 << 30;
 /// More samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
 /// Where few keys may go, a smaller sample will do once so many entries were looked at.
@@ -48,12 +50,18 @@ impl Victims {
 #[derive(Clone, Copy)]
 struct Candidate {
     score: i64,
-    /// Of keys that were used alike the largest go first, since fewer of them make the same room. 0 stands for their mean.
-    bytes: u32,
-    /// Under LFU they count so many times, by the key's idle time.
-    size_factor: u8,
+    /// Of keys with one score the heaviest go first: see [`AccessReader::rank`].
+    weight: u32,
     database: u32,
     place: Place,
+}
+
+impl Candidate {
+    /// The least goes first. One number compares without branches.
+    #[inline]
+    fn order(&self) -> Reverse<i128> {
+        Reverse(i128::from(self.score) << 64 | i128::from(self.weight))
+    }
 }
 
 struct Sample<'a> {
@@ -61,6 +69,7 @@ struct Sample<'a> {
     policy: EvictionPolicy,
     reader: AccessReader,
     has_foreign_keys: bool,
+    mean_bytes: u32,
     /// How many keys may go, and how many of them are to be compared.
     eligible: usize,
     wanted: usize,
@@ -106,6 +115,7 @@ impl Keyspace {
             policy,
             reader: self.tracker.reader(now.unix),
             has_foreign_keys: self.own_usage().keys < self.len(),
+            mean_bytes: (self.used_bytes() / self.len()).min(MOST_MEAN_BYTES) as u32,
             eligible,
             wanted,
             candidates: Vec::with_capacity(wanted + wanted / 8),
@@ -179,85 +189,68 @@ impl Sample<'_> {
         {
             return;
         }
-        let (score, bytes, size_factor) = if self.policy.ranks_by_use() {
-            let rank = self.reader.rank(entry);
-            let is_exempt = rank.is_too_recent;
-            let bytes = if is_exempt { 0 } else { entry.memory_bytes() };
-            (rank.score, bytes, rank.size_factor)
+        let (score, weight) = if self.policy.ranks_by_use() {
+            self.reader.rank(entry, self.mean_bytes)
         } else if self.policy == EvictionPolicy::VolatileTtl {
-            (entry.deadline_ms().map_or(0, i64::saturating_neg), 0, 0)
+            (entry.deadline_ms().map_or(0, i64::saturating_neg), 0)
         } else {
-            (0, 0, 0)
+            (0, 0)
         };
         self.candidates.push(Candidate {
             score,
-            bytes: bytes.try_into().unwrap_or(u32::MAX),
-            size_factor,
+            weight,
             database,
             place,
         });
     }
 
-    /// Of the candidates that are ranked by size, and at least 1.
-    fn mean_bytes(&self) -> u32 {
-        if !self.policy.ranks_by_use() {
-            return 1;
-        }
-        let sizes = self.candidates.iter().map(|of| u64::from(of.bytes));
-        let (sum, count) = sizes.fold((0, 0), |(sum, count), bytes| {
-            (sum + bytes, count + u64::from(bytes > 0))
-        });
-        (sum / count.max(1)).max(1) as u32
+    /// The score of the candidate at `index` among the first `among`. Those before it are worse then.
+    fn select(&mut self, index: usize, among: usize) -> i64 {
+        let first = &mut self.candidates[..among];
+        first
+            .select_nth_unstable_by_key(index, Candidate::order)
+            .1
+            .score
     }
 
-    /// Under LRU, orders the `near` candidates that reach `bar` by idle time and size. Says whether it has.
-    fn weigh_by_size(&mut self, near: usize, bar: i64, mean: u32) -> bool {
-        let reader = self.reader;
-        if !self.policy.ranks_by_use() || reader.ranked_idle_seconds(bar).is_none() {
-            return false;
+    /// Orders the `near` oldest candidates by idle time and size.
+    fn weigh_by_size(&mut self, near: usize) {
+        let (reader, mean) = (self.reader, self.mean_bytes);
+        let (least, most) = (mean - mean / (SIZE_PART + 1), mean + mean / SIZE_PART);
+        for of in &mut self.candidates[..near] {
+            // A key has been idle for about half a tick more than its clock says.
+            let half_ticks = 2 * reader.idle_ticks(of.score).unwrap_or(0) + 1;
+            of.score = i64::from(half_ticks) * i64::from(of.weight.clamp(least, most));
         }
-        let (least, most) = (
-            mean - mean / (SIZE_PART + 1),
-            mean.saturating_add(mean / SIZE_PART),
-        );
-        self.candidates[..near].sort_unstable_by_key(|of| {
-            // A key's idle time is half a second more than its clock says, on average.
-            let half_seconds = 2 * reader.ranked_idle_seconds(of.score).unwrap_or(0) + 1;
-            Reverse((
-                half_seconds * u64::from(of.bytes.clamp(least, most)),
-                of.bytes,
-            ))
-        });
-        true
     }
 
-    /// Takes one victim for each `per_victim` of `compared` keys. Three times as many set the bar.
+    /// Takes one victim for each `per_victim` of `compared` keys, or more if the next ones are as bad. Three times as many set the bar.
     fn worst(mut self, compared: usize, per_victim: usize) -> Option<Victims> {
-        let last = self.candidates.len().checked_sub(1)?;
-        let count = compared.div_ceil(per_victim).min(last + 1);
-        let near = (compared * SAMPLE_FACTOR / per_victim).clamp(count, last + 1);
-        let mean = self.mean_bytes();
-        let rank = |of: &Candidate| {
-            let bytes = if of.bytes == 0 { mean } else { of.bytes };
-            Reverse((of.score, u64::from(bytes) * u64::from(of.size_factor)))
+        let len = Some(self.candidates.len()).filter(|len| *len > 0)?;
+        let count = compared.div_ceil(per_victim).min(len);
+        let near = (compared * SAMPLE_FACTOR / per_victim).clamp(count, len);
+        let (bar, cut) = (self.select(near - 1, len), self.select(count - 1, near));
+        let idle = |score| {
+            self.reader
+                .idle_ticks(score)
+                .filter(|_| self.policy.ranks_by_use())
         };
-        let bar = self
-            .candidates
-            .select_nth_unstable_by_key(near - 1, rank)
-            .1
-            .score;
-        let cut = self.candidates[..near]
-            .select_nth_unstable_by_key(count - 1, rank)
-            .1
-            .score;
-        let count = if self.weigh_by_size(near, bar, mean) {
-            count
-        } else {
-            // Where many keys are as bad as the last victim, as in a cache that turns over within seconds, one sample yields more.
-            let most = if cut == bar { near } else { count };
-            self.candidates[..most].sort_unstable_by_key(rank);
-            (compared / TIED_PART).clamp(count, most)
+        let most = match idle(cut).zip(idle(bar)) {
+            Some((oldest, youngest)) => {
+                self.weigh_by_size(near);
+                match oldest {
+                    _ if oldest - youngest > oldest / 3 + 1 => count,
+                    // Where the cache turns over so fast, the time for a choice matters more than the choice.
+                    ..TICKS_PER_SECOND => near,
+                    _ => near.min(2 * count),
+                }
+            }
+            None if cut == bar => near,
+            None => count,
         };
+        let count = (compared / TIED_PART).clamp(count, most);
+        self.select(count - 1, near);
+        self.candidates[..count].sort_unstable_by_key(Candidate::order);
         let victims = &self.candidates[..count];
         let entry = |of: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
             let table = self.keyspace.table_of(of.database)?;
