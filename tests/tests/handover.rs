@@ -1,6 +1,6 @@
 //! A primary that is stopped, or told to fail over, loses nothing.
 
-use kevy_tests::connection::Connection;
+use kevy_tests::connection::{Connection, request};
 use kevy_tests::members::{Members, Writers, assert_kept};
 use kevy_tests::process::{Signal, poll};
 use kevy_tests::proxy::Proxy;
@@ -14,11 +14,15 @@ const WAITING: &str = "Waiting for replicas before shutting down";
 const NO_TIMEOUT: &str = "CONFIG SET shutdown-timeout 3600";
 const LARGE_KEYS: i64 = 300;
 
-/// Writes more than socket buffers hold.
+/// Writes more than socket buffers hold. It waits for no reply in between, so that a stopped follower is not yet counted as down.
 fn write_much(client: &mut Connection) {
     let value = "v".repeat(100_000);
     for n in 0..LARGE_KEYS {
-        assert_eq!(client.ask(&["SET", &n.to_string(), &value]), Reply::ok());
+        let set = request(&["SET", &n.to_string(), &value]);
+        client.send(&set).expect("a connection");
+    }
+    for _ in 0..LARGE_KEYS {
+        assert_eq!(client.read().expect("a reply"), Reply::ok());
     }
 }
 

@@ -178,3 +178,27 @@ fn a_damaged_writer_fetches_its_scope_and_serves_none_that_it_alone_had() {
         assert!(reply.error().contains("lacks keys of scope"), "{reply:?}");
     }
 }
+
+#[test]
+fn a_writer_that_returns_with_an_old_copy_of_its_directory_resyncs_an_idle_scope() {
+    let mut members = Members::start_with_scopes(3, 2, ("bill:=a|b", ""), "");
+    members.write(0, "SET bill:first v");
+    members.await_copy(1, "bill:", "standby");
+    stop(&mut members, 0);
+    let read = |path| (fs::read(&path).expect("a file"), path);
+    let old: Vec<_> = files(&members, 0, "").into_iter().map(read).collect();
+    members.start_again(0);
+    write_keys(&members, 0);
+    await_keys(&members, 1);
+    members.await_copy(1, "bill:", "standby");
+    stop(&mut members, 0);
+    for path in files(&members, 0, "") {
+        fs::remove_file(path).expect("a file");
+    }
+    for (bytes, path) in old {
+        fs::write(path, bytes).expect("it is writable");
+    }
+    members.start_again(0);
+    (0..3).for_each(|index| await_keys(&members, index));
+    members.await_copy(1, "bill:", "standby");
+}

@@ -94,6 +94,19 @@ fn writes_go_on_while_a_member_is_added_and_the_primary_is_removed() {
 }
 
 #[test]
+fn status_names_only_the_members_that_lack_the_new_setting() {
+    let mut members = Members::new(4, 1, REPLICATED);
+    start(&mut members, "abcd");
+    members.primary();
+    await_status(members.port(A), &[], 0, &["No problems."]);
+    members.set_peers("abc");
+    restart(&mut members, A);
+    restart(&mut members, B);
+    let words = ["from a,b,c,d to a,b,c waits for c."];
+    await_status(members.port(A), &[], 1, &words);
+}
+
+#[test]
 fn unsafe_changes_are_refused_and_a_dead_member_is_removed() {
     let mut members = Members::new(4, 1, REPLICATED);
     start(&mut members, "abcd");
