@@ -321,6 +321,21 @@ mod tests {
     }
 
     #[test]
+    fn a_small_cache_does_not_prefer_its_newest_key_among_equal_victims() {
+        for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+            let mut keyspace = Keyspace::new(7);
+            keyspace.track_access_for(policy);
+            fill(&mut keyspace, "first", 100, Expiry::Never, 9);
+            for n in 0..400 {
+                fill(&mut keyspace, &alloc::format!("{n}:"), 1, Expiry::Never, 9);
+                assert!(keyspace.evict(policy, at(9), &mut Effects::off()));
+            }
+            let left = left_after(&mut keyspace, policy, 0, "first");
+            assert!(left < 10, "{policy:?}: {left}");
+        }
+    }
+
+    #[test]
     fn large_keys_that_may_be_busy_go_no_sooner_than_others() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));

@@ -123,6 +123,10 @@ impl Keyspace {
         let compared = sample.draw(per_victim, &mut rng);
         if per_victim == 1 {
             crate::segmented::draw_to_front(&mut sample.candidates, VICTIMS, &mut rng);
+        } else {
+            // Ties must not go by place: the newest key fills the gap of a victim, and would be the next.
+            let first = rng.below(sample.candidates.len().max(1) as u64);
+            sample.candidates.rotate_left(first as usize);
         }
         sample.worst(compared, per_victim)
     }
