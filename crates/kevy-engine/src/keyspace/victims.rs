@@ -17,6 +17,7 @@ const SAMPLE_FACTOR: usize = 3;
 const TIED_PART: usize = 5;
 /// Under LRU, a size changes how long a key counts as idle by at most this part. So it decides only between keys of a similar age.
 const SIZE_PART: u32 = 5;
+/// So that weights stay within 32 bits.
 const MOST_MEAN_BYTES: usize = 1 << 30;
 /// More samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
@@ -217,7 +218,7 @@ impl Sample<'_> {
             .score
     }
 
-    /// Orders the `near` oldest candidates by idle time and size.
+    /// Gives the `near` oldest candidates scores by idle time and size, which compare only with each other.
     fn weigh_by_size(&mut self, near: usize) {
         let (reader, mean) = (self.reader, self.mean_bytes);
         let (least, most) = (mean - mean / (SIZE_PART + 1), mean + mean / SIZE_PART);
