@@ -9,6 +9,7 @@
 //!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is the driver of the last two.
 //! * `changes` is a run of members whose `peers` or `scopes` change.
 //! * [`migration`] is a run of a node that follows a Redis.
+//! * [`moving`] lets connections move between shards, in any kind of run.
 
 #![forbid(unsafe_code)]
 
@@ -23,6 +24,7 @@ pub mod history;
 pub mod marks;
 pub mod members;
 pub mod migration;
+pub mod moving;
 pub mod mutant;
 mod node_log;
 pub mod replication;

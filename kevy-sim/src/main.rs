@@ -450,6 +450,7 @@ impl Total {
         for mark in Mark::ALL {
             println!("{:>24} {}", mark.name(), self.marks.count(mark));
         }
+        println!("{:>24} {}", "connection-moved", self.marks.moves());
         for operation in Operation::ALL {
             println!(
                 "{:>24} {}",

@@ -230,6 +230,8 @@ pub struct Marks {
     refused: RefCell<std::collections::BTreeSet<Vec<u8>>>,
     /// How often an operator has forced a member to serve a copy that was loading.
     mixed_copies: Cell<u32>,
+    /// How often a connection has moved to another shard.
+    moves: Cell<u64>,
     /// The first error reply that nothing explains.
     unexpected: OnceCell<Violation>,
 }
@@ -241,6 +243,7 @@ impl Default for Marks {
             operations: RefCell::default(),
             refused: RefCell::default(),
             mixed_copies: Cell::new(0),
+            moves: Cell::new(0),
             unexpected: OnceCell::new(),
         }
     }
@@ -261,6 +264,15 @@ impl Marks {
 
     pub(crate) fn mixed_copies(&self) -> u32 {
         self.mixed_copies.get()
+    }
+
+    pub(crate) fn note_move(&self) {
+        self.moves.set(self.moves.get() + 1);
+    }
+
+    /// How often a connection has moved to another shard.
+    pub fn moves(&self) -> u64 {
+        self.moves.get()
     }
 
     pub(crate) fn note_unexpected(&self, violation: Violation) {
@@ -292,6 +304,7 @@ impl Marks {
 
     /// Adds what another run met.
     pub fn add(&self, other: &Self) {
+        self.moves.set(self.moves() + other.moves());
         for mark in Mark::ALL {
             self.counts.borrow_mut()[mark as usize] += other.count(mark);
         }

@@ -48,6 +48,16 @@ pub enum Mutant {
     MissedWakeUp,
     /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
     UnevenCut,
+    /// A connection that moves to another shard loses its unsent replies.
+    LostInMove,
+    /// A connection that moves gets its first unsent line last.
+    ReorderedInMove,
+    /// The replies of a connection that moves no longer wait for the log.
+    UngatedInMove,
+    /// Invalidations for a connection that has moved go to the shard that accepted it.
+    StaleAddress,
+    /// A connection moves while the shards are asked about their clients.
+    MoveDuringQuestion,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -80,6 +90,11 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::StaleLibrary => Mutation::StaleLibrary,
         Mutant::UnevenCut => Mutation::UnevenCut,
         Mutant::MissedWakeUp => Mutation::MissedWakeUp,
+        Mutant::LostInMove => Mutation::LostInMove,
+        Mutant::ReorderedInMove => Mutation::ReorderedInMove,
+        Mutant::UngatedInMove => Mutation::UngatedInMove,
+        Mutant::StaleAddress => Mutation::StaleAddress,
+        Mutant::MoveDuringQuestion => Mutation::MoveDuringQuestion,
         Mutant::NoKeepAlives | Mutant::ForgottenAddress => return None,
     })
 }

@@ -8,6 +8,7 @@ use crate::faults::Threads;
 use crate::history::{History, Operation};
 use crate::marks::{Mark, Marks};
 use crate::members::{self, Timeline};
+use crate::moving;
 use crate::replication;
 use crate::reply::{Reply, request};
 use crate::scopes;
@@ -92,6 +93,10 @@ pub struct Run {
 
 /// Runs one simulation of kevy's own shards.
 pub fn simulate(options: Options, run: &Run) -> Report {
+    moving::with_moves(moving::is_chosen(&options), || simulate_kind(options, run))
+}
+
+fn simulate_kind(options: Options, run: &Run) -> Report {
     if crate::changes::is_chosen(&options) {
         return members::simulate::<crate::changes::Play>(options, run);
     }
@@ -334,6 +339,9 @@ impl Auditor {
         let mut witnesses = TaskSet::default();
         if self.context.options.disk.is_some() && self.context.options.has_witness() {
             witnesses.spawn(witness(self.context.clone(), Rc::clone(&self.are_playing)));
+        }
+        if moving::has_administrator(&self.context.options) {
+            clients.spawn(moving::administer(self.context.clone()));
         }
         self.are_playing.set(true);
         while let Some(played) = clients.join_next().await {

@@ -72,6 +72,10 @@ pub struct Startup {
     pub metrics_listen: Option<SocketAddr>,
     /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
     pub overrides_threads: bool,
+    /// `adaptive-shards`.
+    pub adaptive_shards: bool,
+    /// `pin-shards`.
+    pub pin_shards: bool,
     /// Files were named by `--include`, which would be read again behind a rewritten file.
     pub(crate) has_include_flag: bool,
 }
@@ -113,6 +117,8 @@ impl Default for Startup {
             node_local: false,
             metrics_listen: None,
             overrides_threads: false,
+            adaptive_shards: true,
+            pin_shards: true,
             has_include_flag: false,
         }
     }

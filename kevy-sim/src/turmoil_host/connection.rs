@@ -2,6 +2,7 @@
 //! the network.
 
 use super::Process;
+use super::table::Table;
 use crate::marks::Mark;
 use crate::world::{Bell, Task, rest_of_step, sleep, spawn, timeout};
 use bytes::{Buf, BytesMut};
@@ -40,6 +41,7 @@ pub(crate) struct Inbox {
     shutdown_requested: Cell<bool>,
     /// Ends of operations on files.
     reports: RefCell<VecDeque<Event>>,
+    pub(super) table: RefCell<Table>,
 }
 
 /// A connection that was accepted for a shard.
@@ -84,9 +86,10 @@ impl Inbox {
             if state.closing || state.is_detached {
                 continue;
             }
+            let slot = connection.home.borrow().1;
             events.push(match readiness {
-                Readiness::Readable => Event::Readable(connection.slot),
-                Readiness::Writable => Event::Writable(connection.slot),
+                Readiness::Readable => Event::Readable(slot),
+                Readiness::Writable => Event::Writable(slot),
             });
         }
         if self.shutdown_requested.replace(false) {
@@ -97,8 +100,8 @@ impl Inbox {
 
 /// One connection, as its shard sees it.
 pub(crate) struct Connection {
-    slot: Slot,
-    inbox: Rc<Inbox>,
+    /// The inbox of its shard, and its slot there.
+    home: RefCell<(Rc<Inbox>, Slot)>,
     buffer_bytes: usize,
     chunk_bytes: usize,
     state: RefCell<State>,
@@ -147,8 +150,7 @@ impl Connection {
         rng: &mut Rng,
     ) -> Rc<Self> {
         let connection = Rc::new(Self {
-            slot,
-            inbox,
+            home: RefCell::new((inbox, slot)),
             buffer_bytes: process.options.socket_bytes,
             chunk_bytes: process.options.chunk_bytes,
             state: RefCell::default(),
@@ -247,6 +249,21 @@ impl Connection {
         self.state.borrow_mut().is_detached = true;
     }
 
+    /// It belongs to another shard from now on, whose poller reports it if there is something to read.
+    pub(super) fn move_to(self: &Rc<Self>, inbox: Rc<Inbox>, slot: Slot) {
+        let (former, _) = self.home.replace((inbox, slot));
+        (former.ready.borrow_mut()).retain(|(other, _)| !Rc::ptr_eq(other, self));
+        let mut state = self.state.borrow_mut();
+        (
+            state.readable_queued,
+            state.writable_queued,
+            state.wants_writable,
+        ) = (false, false, false);
+        if !state.input.is_empty() || state.input_ended {
+            self.queue(&mut state, Readiness::Readable);
+        }
+    }
+
     /// Ends it, as a router does that forgets it: what is under way is lost, and both sides are told.
     pub(crate) fn sever(self: &Rc<Self>) {
         let mut state = self.state.borrow_mut();
@@ -272,8 +289,9 @@ impl Connection {
             return;
         }
         let entry = (Rc::clone(self), readiness);
-        self.inbox.ready.borrow_mut().push_back(entry);
-        self.inbox.bell.ring();
+        let (inbox, _) = &*self.home.borrow();
+        inbox.ready.borrow_mut().push_back(entry);
+        inbox.bell.ring();
     }
 
     /// Waits until there is room for input.

@@ -14,6 +14,7 @@ mod listen;
 mod mesh;
 mod shard_host;
 mod starting;
+mod table;
 
 pub use clock::{NodeClock, SeededEntropy, UNIX_START_MILLIS};
 pub(crate) use connection::segment_bytes;

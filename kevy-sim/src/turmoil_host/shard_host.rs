@@ -4,13 +4,16 @@ use super::Process;
 use super::connecting;
 use super::connection::Connection;
 use super::ending::Ending;
+use super::table::{Entry, Table};
 use crate::marks::Mark;
+use crate::moving::Mover;
 use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use bytes::{Buf, BytesMut};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, Disk, Door, Event, KeepAlive, Mesh, Patience, Received, Sent, Slot, Storage, Transport,
+    Clock, Disk, Door, Event, KeepAlive, Load, Mesh, Patience, Received, Sent, Slot, Spread,
+    Storage, Transport,
 };
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::message::Message;
@@ -19,8 +22,8 @@ use kevy_proto::election::decode_frame;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
-use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::{Cell, RefMut};
+use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -36,10 +39,8 @@ pub struct ShardHost {
     process: Rc<Process>,
     shard: ShardId,
     rng: Rng,
-    slots: Vec<Option<(Rc<Connection>, Door)>>,
-    free: Vec<Slot>,
-    /// Closed in this turn, free in the next.
-    leaving: Vec<Slot>,
+    /// Set if connections move in this simulation.
+    mover: Option<Mover>,
     turns_in_a_row: u32,
     /// A queue of the mesh was full in this turn.
     was_refused: bool,
@@ -47,19 +48,13 @@ pub struct ShardHost {
     expects_messages: bool,
     /// What was said over connections of elections and is no whole message yet.
     said: BTreeMap<Slot, BytesMut>,
-    /// Clients that have subscribed. They write nothing, but a piece of a confirmation looks like an acknowledgement.
-    subscribers: BTreeSet<Slot>,
-    /// What each other client was sent last.
-    endings: BTreeMap<Slot, Ending>,
     /// Connections that are being made.
     connecting: Rc<Cell<usize>>,
 }
 
 impl Drop for ShardHost {
     fn drop(&mut self) {
-        for (connection, _) in self.slots.iter().flatten() {
-            connection.close();
-        }
+        self.table().close();
     }
 }
 
@@ -72,16 +67,12 @@ impl ShardHost {
         Self {
             process,
             shard,
+            mover: Mover::new(rng.clone().next_u64()),
             rng,
-            slots: Vec::new(),
-            free: Vec::new(),
-            leaving: Vec::new(),
             turns_in_a_row: 0,
             was_refused: false,
             expects_messages: false,
             said: BTreeMap::new(),
-            subscribers: BTreeSet::new(),
-            endings: BTreeMap::new(),
             connecting: Rc::default(),
         }
     }
@@ -123,18 +114,20 @@ impl ShardHost {
     fn collect(&mut self, events: &mut Vec<Event>) {
         let inbox = Rc::clone(&self.process.inboxes[self.shard.index()]);
         while let Some(arrival) = inbox.arrivals.borrow_mut().pop_front() {
-            let slot = self.free_slot();
-            let connection = Connection::start(
-                slot,
-                arrival.stream,
-                Rc::clone(&inbox),
-                &self.process,
-                &mut self.rng,
-            );
-            if let Door::Upstream(number) = arrival.peer.door {
-                self.process.upstream.add(self.shard, number, &connection);
-            }
-            self.slots[slot.index()] = Some((connection, arrival.peer.door));
+            let slot = inbox.table.borrow_mut().insert(|slot| {
+                let (stream, inbox) = (arrival.stream, Rc::clone(&inbox));
+                let connection =
+                    Connection::start(slot, stream, inbox, &self.process, &mut self.rng);
+                if let Door::Upstream(number) = arrival.peer.door {
+                    self.process.upstream.add(self.shard, number, &connection);
+                }
+                Entry {
+                    connection,
+                    door: arrival.peer.door,
+                    has_subscribed: false,
+                    ending: Ending::default(),
+                }
+            });
             self.record(trace::Event::Connected {
                 shard: self.shard.0,
                 slot: slot.0,
@@ -172,11 +165,14 @@ impl ShardHost {
         }
     }
 
-    fn free_slot(&mut self) -> Slot {
-        self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            Slot(self.slots.len() as u32 - 1)
-        })
+    fn table(&self) -> RefMut<'_, Table> {
+        self.process.inboxes[self.shard.index()].table.borrow_mut()
+    }
+
+    fn note_traffic(&mut self, slot: Slot) {
+        if let Some(mover) = &mut self.mover {
+            mover.note_traffic(slot);
+        }
     }
 
     fn message_is_ready(&self) -> bool {
@@ -198,9 +194,22 @@ impl ShardHost {
         let _ = timeout(longest, bell.rung()).await;
     }
 
-    fn connection(&self, slot: Slot) -> Option<&Rc<Connection>> {
-        let (connection, _) = self.slots.get(slot.index())?.as_ref()?;
-        Some(connection)
+    fn connection(&self, slot: Slot) -> Option<(Rc<Connection>, Door)> {
+        let mut table = self.table();
+        table
+            .get(slot)
+            .map(|of| (Rc::clone(&of.connection), of.door))
+    }
+
+    /// Shows a client's replies to whoever looks for acknowledgements.
+    fn show_reply(&self, slot: Slot, bytes: &[u8]) {
+        let mut table = self.table();
+        if let (Some(entry), Some(look)) = (table.get(slot), &self.process.hooks.on_reply)
+            && entry.door.is_for_clients()
+            && !entry.has_subscribed
+        {
+            look(&entry.ending.join(bytes));
+        }
     }
 }
 
@@ -274,7 +283,7 @@ impl Clock for ShardHost {
 
 impl Transport for ShardHost {
     async fn wait(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
-        self.free.append(&mut self.leaving);
+        self.table().begin_turn();
         self.interleave().await;
         let is_over = |host: &Self| patience.none || host.now().monotonic >= patience.deadline;
         if is_over(self) {
@@ -304,9 +313,10 @@ impl Transport for ShardHost {
 
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
         let mut rng = self.rng.clone();
-        let Some(connection) = self.connection(slot) else {
+        let Some((connection, _)) = self.connection(slot) else {
             return Received::Closed;
         };
+        self.note_traffic(slot);
         let moved = connection.receive(buffer, &mut rng);
         self.rng = rng;
         if moved.was_cut {
@@ -333,15 +343,17 @@ impl Transport for ShardHost {
 
     fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent {
         let mut rng = self.rng.clone();
-        let Some(Some((connection, door))) = self.slots.get(slot.index()) else {
+        let Some((connection, door)) = self.connection(slot) else {
             return Sent::Closed;
         };
+        self.note_traffic(slot);
         let moved = connection.send(bytes, &mut rng);
-        if bytes.starts_with(b"*3\r\n$9\r\nsubscribe\r\n") {
-            self.subscribers.insert(slot);
+        if bytes.starts_with(b"*3\r\n$9\r\nsubscribe\r\n")
+            && let Some(entry) = self.table().get(slot)
+        {
+            entry.has_subscribed = true;
         }
-        let may_write = door.is_for_clients() && !self.subscribers.contains(&slot);
-        let is_of_election = matches!(door, Door::Upstream(number) if is_of_election(*number));
+        let is_of_election = matches!(door, Door::Upstream(number) if is_of_election(number));
         self.rng = rng;
         if moved.was_cut {
             self.process.marks.meet(Mark::PartialWrite);
@@ -352,9 +364,7 @@ impl Transport for ShardHost {
                 slot: slot.0,
                 bytes: &bytes[..count],
             });
-            if let (true, Some(look)) = (may_write, &self.process.hooks.on_reply) {
-                look(&self.endings.entry(slot).or_default().join(&bytes[..count]));
-            }
+            self.show_reply(slot, &bytes[..count]);
             if is_of_election {
                 self.overhear(slot, &bytes[..count]);
             }
@@ -363,15 +373,14 @@ impl Transport for ShardHost {
     }
 
     fn close(&mut self, slot: Slot) {
-        let taken = self.slots.get_mut(slot.index()).and_then(Option::take);
-        let Some((connection, door)) = taken else {
+        let Some(Entry {
+            connection, door, ..
+        }) = self.table().remove(slot)
+        else {
             return;
         };
         connection.close();
         self.said.remove(&slot);
-        self.subscribers.remove(&slot);
-        self.endings.remove(&slot);
-        self.leaving.push(slot);
         if door.is_for_clients() {
             let connected = self.process.connected.get();
             self.process.connected.set(connected.saturating_sub(1));
@@ -383,15 +392,40 @@ impl Transport for ShardHost {
     }
 
     fn keep_alive(&mut self, slot: Slot, link: KeepAlive) {
-        if let Some((connection, _)) = self.slots.get_mut(slot.index()).and_then(Option::take) {
+        let entry = self.table().remove(slot);
+        if let Some(Entry { connection, .. }) = entry {
             connection.detach();
-            self.leaving.push(slot);
             let (process, rng) = (
                 Rc::clone(&self.process),
                 Rng::from_seed(self.rng.next_u64()),
             );
             spawn(super::gray::keep_alive(process, connection, link, rng));
         }
+    }
+
+    fn balance(&mut self, _: Load, leaving: &mut Vec<Slot>) -> Option<Spread> {
+        let size = (self.process.options.shards, self.table().slots());
+        self.mover.as_mut()?.balance(size, leaving)
+    }
+
+    fn move_connection(&mut self, slot: Slot) -> Option<(ShardId, Slot)> {
+        let to = ShardId((self.mover.as_mut()?).destination(self.process.options.accept_shards));
+        let inbox = &self.process.inboxes[to.index()];
+        if to == self.shard || inbox.table.borrow().is_closed() {
+            return None;
+        }
+        let entry = self.table().remove(slot)?;
+        let new_slot = inbox.table.borrow_mut().insert(|new_slot| {
+            entry.connection.move_to(Rc::clone(inbox), new_slot);
+            entry
+        });
+        self.process.marks.note_move();
+        // The trace shows a move as the end on one shard and the beginning on the other.
+        let (shard, slot) = (self.shard.0, slot.0);
+        self.record(trace::Event::Closed { shard, slot });
+        let (shard, slot) = (to.0, new_slot.0);
+        self.record(trace::Event::Connected { shard, slot });
+        Some((to, new_slot))
     }
 
     fn connect(&mut self, number: u64, address: &str) {

@@ -100,7 +100,7 @@ pub(super) static ROWS: [Directive; 19] = [
         },
         expects: Some("an integer from 1 to the number of threads"),
         live: Live::Fixed(RESTART),
-        about: "Only shards 0 to N-1 accept connections; the others only compute. For few clients on many threads: about one accepting shard per 20 connections. Unset: every shard accepts.",
+        about: "Only shards 0 to N-1 may have connections of the main port; the others only compute. Unset: every shard may.",
         ..ROW
     },
     Directive {

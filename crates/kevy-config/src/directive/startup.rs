@@ -11,6 +11,31 @@ use kevy_proto::log::MAX_DATABASES;
 pub(super) static ROWS: &[Directive<Startup>] = &[
     Directive {
         section: "server",
+        key: "adaptive_shards",
+        env: Some("KEVY_ADAPTIVE_SHARDS"),
+        name: "adaptive-shards",
+        kind: Kind::Switch(Field {
+            read: |startup| Some(startup.adaptive_shards),
+            write: |startup, adapts| startup.adaptive_shards = adapts,
+        }),
+        about: "Keep connections on as few shards as the load needs. Off: spread them evenly over all shards that accept.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
+        key: "pin_shards",
+        env: Some("KEVY_PIN_SHARDS"),
+        name: "pin-shards",
+        kind: Kind::Switch(Field {
+            read: |startup| Some(startup.pin_shards),
+            write: |startup, pins| startup.pin_shards = pins,
+        }),
+        live: Live::Immutable,
+        about: "Pin each shard to a core while no other program wants that core. Off: the kernel places the shards.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
         key: "databases",
         name: "databases",
         kind: Kind::Integer {

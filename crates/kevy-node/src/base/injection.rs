@@ -88,6 +88,16 @@ pub enum Mutation {
     StaleLibrary,
     /// `XADD` wakes no blocked reader.
     MissedWakeUp,
+    /// A session that moves to another shard loses its unsent replies.
+    LostInMove,
+    /// A session that moves gets its first unsent line last.
+    ReorderedInMove,
+    /// The replies of a session that moves no longer wait for the log.
+    UngatedInMove,
+    /// Mail for a session that has moved goes to the shard that accepted it.
+    StaleAddress,
+    /// A session moves while the shards are asked about their clients.
+    MoveDuringQuestion,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

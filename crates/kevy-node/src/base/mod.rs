@@ -8,6 +8,7 @@ mod injection;
 mod memory;
 pub mod process;
 mod signals;
+mod spread;
 mod time;
 
 pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig};
@@ -16,6 +17,7 @@ pub(crate) use events::NodeEvent;
 pub use injection::{Injection, Mutation};
 pub(crate) use signals::Kill;
 pub use signals::{ScriptSignals, SlowScript};
+pub use spread::{Load, Spread};
 pub use time::Clock;
 pub(crate) use time::Lease;
 
@@ -60,6 +62,7 @@ impl From<Result<(), ErrorReply>> for Reply {
 
 /// The environment of one shard.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Env {
     config: ShardConfig,
     /// The settings in force here: those of the start, changed by `CONFIG SET`.
@@ -79,6 +82,9 @@ pub(crate) struct Env {
     eviction: Eviction,
     /// `maxmemory-clients`; 0 if there is no limit.
     client_memory_bytes: u64,
+    /// `adaptive-shards`.
+    is_adaptive: bool,
+    spread: Spread,
     /// Set if several members write, by prefixes.
     router: Option<Arc<Router>>,
     /// The moment of this turn.
@@ -118,6 +124,8 @@ impl Env {
             is_node_local: false,
             eviction: Eviction::default(),
             client_memory_bytes: 0,
+            is_adaptive: true,
+            spread: Spread::over_all(settings.server.threads),
             router: config.router(former_peers).map(Arc::new),
             now: config.now,
             time: Time::default(),
@@ -159,11 +167,14 @@ impl Env {
         self.databases = startup.databases.max(1);
         self.is_node_local = startup.node_local;
         *self.startup() = startup;
-        self.read_eviction();
+        self.read_startup();
     }
 
-    pub(crate) fn read_eviction(&mut self) {
-        let eviction = self.startup().eviction;
+    /// Copies the shared settings that are read too often to take their lock.
+    pub(crate) fn read_startup(&mut self) {
+        let startup = self.startup.lock();
+        let eviction = startup.eviction;
+        self.is_adaptive = startup.adaptive_shards;
         self.client_memory_bytes = eviction.clients.bytes(self.settings.server.maxmemory);
         self.eviction = eviction;
     }

@@ -1,7 +1,7 @@
 //! Whoever watches, caches or waits for keys hears of their changes.
 
 use super::Clients;
-use super::mail::Mail;
+use super::mail::{Address, Mail};
 use super::tracking::Invalidation;
 use crate::base::{Env, Mutation};
 use crate::store::{KeyRef, Stores, key_of};
@@ -151,7 +151,7 @@ impl Clients {
                 .or_default();
             changed.insert(Bytes::copy_from_slice(key), cause);
         }
-        self.invalidate_readers(env, stores, id, key, cause);
+        self.invalidate_readers(stores, id, key, cause);
     }
 
     /// All keys of some databases of a store are gone, or were replaced.
@@ -172,7 +172,10 @@ impl Clients {
     /// Tells every client that tracks keys to forget all of them.
     pub(crate) fn invalidate_all_caches(&mut self, env: &Env) {
         for id in (0..env.shards()).map(ShardId) {
-            self.mail(id, Mail::Invalidation(Invalidation::Everything));
+            self.mail(
+                Address::Shard(id),
+                Mail::Invalidation(Invalidation::Everything),
+            );
         }
     }
 
@@ -207,13 +210,12 @@ impl Clients {
         while limit > 0
             && let Some(key) = stores.get(id).tracking.victim_above(share as usize)
         {
-            self.invalidate_readers(env, stores, id, &key, None);
+            self.invalidate_readers(stores, id, &key, None);
         }
     }
 
     fn invalidate_readers(
         &mut self,
-        env: &Env,
         stores: &mut Stores,
         id: ShardId,
         key: &[u8],
@@ -222,38 +224,28 @@ impl Clients {
         let Some((key, readers)) = stores.get(id).tracking.take_readers(key) else {
             return;
         };
-        let mut by_shard: BTreeMap<ShardId, Vec<ConnectionId>> = BTreeMap::new();
-        for reader in readers {
-            if self.redirect_invalidation(env, reader, &[(key.clone(), cause)], false) {
-                continue;
-            }
-            by_shard
-                .entry(reader.shard(env.shards()))
-                .or_default()
-                .push(reader);
-        }
-        for (shard, readers) in by_shard {
-            let key = key.clone();
-            self.mail(
-                shard,
-                Mail::Invalidation(Invalidation::Key {
-                    key,
-                    readers,
-                    cause,
-                }),
-            );
+        let mut readers = Vec::from_iter(readers);
+        let keys = [(key.clone(), cause)];
+        readers.retain(|reader| !self.redirect_invalidation(*reader, &keys, false));
+        if !readers.is_empty() {
+            let invalidation = Invalidation::Key {
+                key,
+                readers,
+                cause,
+            };
+            self.mail(Address::Readers, Mail::Invalidation(invalidation));
         }
     }
 
     /// Tells those who listen for prefixes what has changed.
-    pub(super) fn mail_broadcasts(&mut self, env: &Env) {
+    pub(super) fn mail_broadcasts(&mut self) {
         while let Some(((listener, _), keys)) = self.broadcasts.pop_first() {
             let keys: Vec<_> = keys.into_iter().collect();
-            if self.redirect_invalidation(env, listener, &keys, true) {
+            if self.redirect_invalidation(listener, &keys, true) {
                 continue;
             }
             self.mail(
-                listener.shard(env.shards()),
+                Address::Connection(listener),
                 Mail::Invalidation(Invalidation::Broadcast { listener, keys }),
             );
         }

@@ -8,6 +8,7 @@ mod limits;
 mod mail;
 mod memory;
 mod monitor;
+mod moving;
 mod notifications;
 mod output;
 pub mod pause;
@@ -33,6 +34,8 @@ pub(crate) use mail::Mail;
 use mail::{Mailboxes, Post};
 use memory::{Memory, SharedMemory};
 use monitor::Monitors;
+pub(crate) use moving::Attempt;
+use moving::Moving;
 pub(crate) use notifications::notifies;
 pub(crate) use pause::PauseMode;
 use pause::Pausing;
@@ -58,7 +61,6 @@ pub(crate) const NO_SLOT: Slot = Slot(u32::MAX);
 /// What other shards have to be told.
 #[derive(Debug)]
 pub(crate) enum ClientEvent {
-    Invalidate(ShardId, Invalidation),
     /// This shard has one monitor less.
     MonitorLeft,
 }
@@ -114,6 +116,7 @@ pub(crate) struct Clients {
     blocking: Blocking,
     broadcasts: Broadcasts,
     post: Post,
+    moving: Moving,
     relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
@@ -173,6 +176,7 @@ impl Clients {
             blocking: Blocking::default(),
             broadcasts: Broadcasts::default(),
             post: Post::default(),
+            moving: Moving::default(),
             relay: Relay::default(),
             resumed: VecDeque::new(),
             leftovers: Vec::new(),
@@ -218,14 +222,19 @@ impl Clients {
                 .push_out_of_band(b"-ERR max number of clients reached\r\n");
             session.drain();
         }
-        if self.sessions.len() <= slot.index() {
-            self.sessions.resize_with(slot.index() + 1, || None);
-        }
-        self.connections.insert(id, slot);
-        self.sessions[slot.index()] = Some(session);
+        self.insert_session(session);
         if rejected {
             self.announce_output(env, slot);
         }
+    }
+
+    fn insert_session(&mut self, session: Box<Session>) {
+        let slot = session.slot;
+        if self.sessions.len() <= slot.index() {
+            self.sessions.resize_with(slot.index() + 1, || None);
+        }
+        self.connections.insert(session.id, slot);
+        self.put_session(session);
     }
 
     /// A session is over.
@@ -240,6 +249,7 @@ impl Clients {
         self.stop_tracking(env, metrics, session);
         self.remove_monitor(session);
         self.connections.remove(&session.id);
+        self.forget_home(env, session.id);
         self.replace_count(env, session.slot, session.counted, (0, false));
         self.abandon_waiting(session);
     }

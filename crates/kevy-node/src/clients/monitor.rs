@@ -5,7 +5,7 @@
 //! shards know which do, so that nothing is written while nobody looks. A monitor that does not keep up is cut
 //! ([`MONITOR_OUTPUT_BYTES`]).
 
-use super::mail::Mail;
+use super::mail::{Address, Mail};
 use super::session::{Session, State};
 use super::{ClientEvent, Clients};
 use crate::base::{Env, Slot};
@@ -71,7 +71,7 @@ impl Clients {
         let line = line.freeze();
         let shards: Vec<ShardId> = self.monitors.by_shard.keys().copied().collect();
         for shard in shards {
-            self.mail(shard, Mail::MonitorLine(line.clone()));
+            self.mail(Address::Shard(shard), Mail::MonitorLine(line.clone()));
         }
     }
 

@@ -2,7 +2,7 @@
 //! have committed their writes.
 
 use super::Clients;
-use super::mail::Mail;
+use super::mail::{Address, Mail};
 use super::subscriptions::Publication;
 use crate::store::{BACKLOG_BYTES, Stores};
 use bytes::Bytes;
@@ -46,7 +46,7 @@ impl Clients {
                 message: Bytes::copy_from_slice(message),
                 sharded,
             };
-            self.mail(ShardId(0), Mail::Relay(publication));
+            self.mail(Address::Shard(ShardId(0)), Mail::Relay(publication));
         }
     }
 

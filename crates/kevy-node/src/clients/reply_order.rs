@@ -235,6 +235,11 @@ impl ReplyOrder {
         self.held.len() == 1
     }
 
+    /// Lets the output that is held count as new, so that it is held or let go again.
+    pub(crate) fn forget_holds(&mut self) {
+        self.held.clear();
+    }
+
     /// Lets also those replies wait for `position` that are not output yet.
     pub fn hold_waiting_until(&mut self, position: u64) {
         if !self.waiting.is_empty() {

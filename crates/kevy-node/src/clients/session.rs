@@ -48,6 +48,8 @@ pub struct Session {
     pub(crate) is_sentinel: bool,
     /// Cleared while its input has to run request by request.
     pub(crate) may_batch: bool,
+    /// The host wants it on another shard.
+    pub(crate) is_leaving: bool,
     /// Its next `EXEC` fails as if a watched key had changed.
     pub(crate) has_failed_watch: bool,
     /// Its connection was not read because too much input waits.
@@ -215,6 +217,7 @@ impl Session {
             has_passed_barrier: false,
             is_sentinel: false,
             may_batch: false,
+            is_leaving: false,
             has_failed_watch: false,
             is_throttled: false,
             is_input_closed: false,

@@ -4,7 +4,7 @@
 //! its reply at once and mails the message only to shards with subscribers. There it is encoded once per protocol version.
 
 use super::Clients;
-use super::mail::Mail;
+use super::mail::{Address, Mail};
 use super::session::{Session, State};
 use crate::base::{Door, Env, Slot};
 use bytes::{Bytes, BytesMut};
@@ -89,6 +89,11 @@ impl Subscribed {
             Topic::Pattern => &self.patterns,
             Topic::ShardChannel => &self.shard_channels,
         }
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Topic, &Bytes)> {
+        let of_topic = |topic| self.names(topic).iter().map(move |name| (topic, name));
+        TOPICS.into_iter().flat_map(of_topic)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -197,6 +202,24 @@ impl Subscriptions {
         });
     }
 
+    /// Takes the subscriptions of a session that comes from another shard.
+    pub(super) fn add_session(&mut self, session: &Session) {
+        for (topic, name) in session.subscribed.all() {
+            self.add_subscriber(session.slot, topic, name.clone());
+        }
+    }
+
+    /// Forgets the subscriptions of a session that takes them to another shard.
+    pub(super) fn remove_session(&mut self, session: &Session) {
+        for (topic, name) in session.subscribed.all() {
+            self.remove_subscriber(session.slot, topic, name);
+        }
+    }
+
+    fn add_subscriber(&mut self, slot: Slot, topic: Topic, name: Bytes) {
+        self.of_mut(topic).entry(name).or_default().insert(slot);
+    }
+
     fn remove_subscriber(&mut self, slot: Slot, topic: Topic, name: &[u8]) {
         let topics = self.of_mut(topic);
         if let Some(subscribers) = topics.get_mut(name) {
@@ -227,10 +250,7 @@ impl Clients {
         }
         let name = self.shared.directory.add(topic, name, env.id());
         self.subscriptions
-            .of_mut(topic)
-            .entry(name.clone())
-            .or_default()
-            .insert(session.slot);
+            .add_subscriber(session.slot, topic, name.clone());
         session.subscribed.memory_bytes += SUBSCRIPTION_BYTES + name.len();
         session.subscribed.names_mut(topic).insert(name);
     }
@@ -285,9 +305,8 @@ impl Clients {
                 origin,
                 is_from_member: false,
             };
-            for shard in shards {
-                self.mail(shard, Mail::Publication(publication.clone(), None));
-            }
+            let mail = Mail::Publication(publication, None);
+            self.mail(Address::Subscribers(shards), mail);
         }
         count
     }

@@ -60,6 +60,15 @@ impl Durability {
         self.gate.held.remove(&slot);
     }
 
+    /// Everything that a session's output waits for at the gate.
+    pub(crate) fn gated_dependencies(&self, slot: Slot) -> Dependencies {
+        let mut all = Dependencies::default();
+        for hold in self.gate.held.get(&slot).into_iter().flatten() {
+            all.merge(&hold.dependencies);
+        }
+        all
+    }
+
     /// Whether output waits for nothing slower than another shard's write to its log.
     pub(crate) fn awaits_log_writes(&self) -> bool {
         !self.gate.held.is_empty()

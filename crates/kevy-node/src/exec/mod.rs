@@ -92,6 +92,11 @@ impl Exec {
         self.allows_attachments = true;
     }
 
+    /// Whether a session has used up its time slice in this turn.
+    pub(crate) fn has_yielded(&self, slot: Slot) -> bool {
+        self.yielded.contains(&slot)
+    }
+
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(
@@ -171,7 +176,7 @@ impl Shard {
         }
     }
 
-    fn unpark(&mut self, slot: Slot) {
+    pub(crate) fn unpark(&mut self, slot: Slot) {
         if let Some(session) = self
             .clients
             .session_mut(slot)

@@ -94,6 +94,10 @@ pub struct Stats {
     pub(crate) batches: u64,
     /// Parts of other shards' batches that ran here.
     pub(crate) foreign_parts: u64,
+    /// Connections that have left for another shard.
+    pub(crate) connection_moves: u64,
+    /// In a summary: the core to which the shard is pinned.
+    pub(crate) core: Option<usize>,
     /// What is counted of each command, by its number in the command table.
     pub commands: Vec<CommandStats>,
     /// Requests per second lately.
@@ -148,6 +152,8 @@ impl Stats {
             evicted_clients: 0,
             batches: 0,
             foreign_parts: 0,
+            connection_moves: 0,
+            core: None,
             commands: Vec::new(),
             ops_per_second: 0,
             input_bytes_per_second: 0,
@@ -264,6 +270,7 @@ impl Stats {
             commands: std::mem::take(&mut copy.commands),
             errors: std::mem::take(&mut copy.errors),
             blocking_keys: copy.blocking_keys,
+            core: copy.core,
             databases: std::mem::take(&mut copy.databases),
             ..*self
         };

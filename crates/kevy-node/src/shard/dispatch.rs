@@ -60,6 +60,13 @@ impl Shard {
         }
     }
 
+    fn tell_offset(&mut self, to: ShardId, number: u64) {
+        self.own_store();
+        let replication = self.replication.as_deref();
+        let offset = replication.map_or(0, Replication::last_offset);
+        self.send(to, Message::SoFar(number, offset));
+    }
+
     /// Another shard said something beside a slow script. Replies are passed on; all else waits.
     pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
         self.durability.look_again();
@@ -96,6 +103,7 @@ impl Shard {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
     pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
         self.flush_batches_for(&message);
+        let is_sweep = message.is_sweep();
         match message {
             Message::Join(shared) => self.join(shared),
 
@@ -120,18 +128,15 @@ impl Shard {
             Message::Ask(..) | Message::StopAsking(_) | Message::Control(_)
                 if self.durability.is_about_to_serve() =>
             {
-                self.lifecycle.early.push((from, message));
+                return self.lifecycle.early.push((from, message));
             }
             Message::ToNode(_) | Message::FromNode(_) | Message::Scope(_)
                 if self.durability.is_starting() =>
             {
-                self.lifecycle.early.push((from, message));
+                return self.lifecycle.early.push((from, message));
             }
             Message::Ask(id, query) => self.answer((from, id), query),
             Message::Told(id, answer) => self.take_answer(id, from, *answer),
-            Message::Invalidate(all) => all
-                .into_iter()
-                .for_each(|one| self.clients.take_invalidation(&mut self.env, one)),
             Message::Listen(connection, prefixes) => self
                 .own_store()
                 .tracking
@@ -148,14 +153,7 @@ impl Shard {
                     replication.stop_waiting_for_replicas(cx.log, (from, id));
                 });
             }
-            Message::HowFar(whose, number) => {
-                self.own_store();
-                let offset = self
-                    .replication
-                    .as_deref()
-                    .map_or(0, Replication::last_offset);
-                self.send(whose, Message::SoFar(number, offset));
-            }
+            Message::HowFar(whose, number) => self.tell_offset(whose, number),
             Message::SoFar(number, offset) => {
                 self.with_replication(|replication, _| {
                     replication.take_so_far(from, number, offset);
@@ -165,6 +163,9 @@ impl Shard {
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),
             retired => debug_assert!(false, "no shard sends {retired:?}"),
+        }
+        if is_sweep {
+            self.clients.end_sweep();
         }
     }
 }

@@ -51,6 +51,7 @@ pub async fn drive<H: Host + 'static>(
         .durability
         .limit_files(host.borrow().largest_file_bytes());
     shard.env.inject(host.borrow_mut().injection());
+    driver.balance(&mut shard, &host);
     let mut on_open = Some(on_open);
     while !shard.has_finished() {
         let patience = Patience {
@@ -68,6 +69,7 @@ pub async fn drive<H: Host + 'static>(
             start_operation(&shard, &host, operation);
         }
         driver.turn(&mut shard, &host);
+        driver.balance(&mut shard, &host);
         while let Some(request) = shard.durability.poll_proxy_sync() {
             host.borrow_mut().sync_for(request);
         }
@@ -107,6 +109,8 @@ struct Driver {
     buffer: Box<[u8]>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
+    /// Connections that the host wants on another shard. Empty between uses; kept for its memory.
+    leaving: Vec<Slot>,
     has_work_left: bool,
     /// Operations on files that have not ended.
     operations: usize,
@@ -124,6 +128,7 @@ impl Driver {
             events: Vec::new(),
             buffer,
             unread: VecDeque::new(),
+            leaving: Vec::new(),
             has_work_left: false,
             operations: 0,
             pending: Pending::default(),
@@ -161,6 +166,8 @@ impl Driver {
         while let Some(slot) = shard.poll_readable() {
             self.read(shard, host, slot);
         }
+        let moves_left = shard.clients.has_leaving()
+            && shard.move_sessions(|slot| host.borrow_mut().move_connection(slot));
         shard.note_read();
         shard.replicate();
         self.write_log(shard, host, |_| true);
@@ -173,10 +180,23 @@ impl Driver {
         shard.end_turn();
         self.has_work_left = messages_left
             || blocked
+            || moves_left
             || !self.unread.is_empty()
             || !self.pending.borrow().is_empty()
             || shard.has_output()
             || shard.has_readable();
+    }
+
+    /// Tells the host of the load, and the shard of what the host has decided.
+    #[inline]
+    fn balance<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+        if let Some(spread) = host.borrow_mut().balance(shard.load(), &mut self.leaving) {
+            shard.env.set_spread(spread);
+        }
+        while let Some(slot) = self.leaving.pop() {
+            shard.clients.ask_to_leave(slot);
+            self.has_work_left = true;
+        }
     }
 
     /// Prefetches the keys that the next connections ask for.

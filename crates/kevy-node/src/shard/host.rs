@@ -5,6 +5,8 @@
 
 use crate::base::Injection;
 pub use crate::base::{Clock, Door, FitClients, Peer, Slot};
+#[doc(hidden)]
+pub use crate::base::{Load, Spread};
 pub use crate::durability::ProxySync;
 use crate::exec::Message;
 pub use crate::store::{Garbage, Reclaimer};
@@ -149,6 +151,20 @@ pub trait Transport {
     /// turn on. On a host that closes it instead, a slow command deposes the primary.
     fn keep_alive(&mut self, slot: Slot, _link: KeepAlive) {
         self.close(slot);
+    }
+
+    /// Takes the shard's load after each turn, and appends the connections that are to move to another shard. Returns the spread if
+    /// it has changed.
+    #[doc(hidden)]
+    fn balance(&mut self, _load: Load, _leaving: &mut Vec<Slot>) -> Option<Spread> {
+        None
+    }
+
+    /// Gives a connection that [`Transport::balance`] has named to another shard's host. Returns that shard and the slot that the
+    /// connection has there at once, without an [`Event::Connected`]; `None` if it stays. Its old slot is free from the next turn on.
+    #[doc(hidden)]
+    fn move_connection(&mut self, _slot: Slot) -> Option<(ShardId, Slot)> {
+        None
     }
 
     /// Begins to connect to `address`: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in brackets.

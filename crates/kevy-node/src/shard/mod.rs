@@ -22,6 +22,7 @@ pub mod healing;
 pub mod host;
 mod keeper;
 mod memory;
+mod moving;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
@@ -201,6 +202,9 @@ impl Shard {
         self.clients
             .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
         self.resume_yielded();
+        if self.clients.has_arrivals() {
+            self.resume_arrivals();
+        }
         self.retry_stalled();
         self.drive_renames();
         if self.durability.log().is_some() {
@@ -307,6 +311,7 @@ impl Shard {
             || !self.stores.due_logs().is_empty()
             || self.env.has_wakes()
             || self.clients.has_events()
+            || self.clients.has_arrivals()
             || self.clients.holds_up_senders(&self.stores)
             || !self.outbox.receivers().is_empty()
             || log.is_some_and(|log| log.is_collection_due(&self.stores))

@@ -18,6 +18,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct BlockedRequest {
     pub(crate) connection: ConnectionId,
+    /// The shard of the session, which does not move while it waits.
+    pub(crate) home: ShardId,
     pub(crate) command: &'static Command,
     pub(crate) request: RequestBuffer,
     pub(crate) version: RespVersion,

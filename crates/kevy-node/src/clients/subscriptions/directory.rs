@@ -1,6 +1,6 @@
 //! How many subscribers each shard of the process has for each channel and pattern.
 
-use super::Topic;
+use super::{Subscribed, Topic};
 use bytes::Bytes;
 use kevy_engine::glob;
 use kevy_proto::ids::ShardId;
@@ -38,16 +38,23 @@ impl Directory {
     pub(super) fn remove(&self, topic: Topic, name: &[u8], shard: ShardId) {
         let counts = &mut self.by_topic.write()[topic as usize];
         if let Some(shards) = counts.get_mut(name)
-            && let Some(count) = shards.get_mut(&shard)
+            && discount(shards, shard)
         {
-            *count -= 1;
-            if *count == 0 {
-                shards.remove(&shard);
-            }
             if shards.is_empty() {
                 counts.remove(name);
             }
             self.total.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Counts a session's subscriptions on another shard, in one step, so that no publisher counts them twice or not at all.
+    pub(in crate::clients) fn relocate(&self, subscribed: &Subscribed, from: ShardId, to: ShardId) {
+        let mut by_topic = self.by_topic.write();
+        for (topic, name) in subscribed.all() {
+            let shards = by_topic[topic as usize].get_mut(name);
+            let shards = shards.expect("every subscription is in the directory");
+            assert!(discount(shards, from), "its shard has counted it");
+            *shards.entry(to).or_default() += 1;
         }
     }
 
@@ -105,4 +112,16 @@ impl Directory {
             .get(name)
             .map_or(0, |shards| shards.values().sum())
     }
+}
+
+/// Counts one subscriber less on `shard`. False if that has none.
+fn discount(shards: &mut BTreeMap<ShardId, usize>, shard: ShardId) -> bool {
+    let Some(count) = shards.get_mut(&shard) else {
+        return false;
+    };
+    *count -= 1;
+    if *count == 0 {
+        shards.remove(&shard);
+    }
+    true
 }

@@ -4,8 +4,9 @@
 use super::Invalidation;
 use super::client::Mode;
 use crate::base::Env;
+use crate::clients::Clients;
+use crate::clients::mail::{Address, Mail};
 use crate::clients::session::{Session, State};
-use crate::clients::{ClientEvent, Clients};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Encoder, RespVersion};
@@ -90,13 +91,12 @@ impl Clients {
         match tracking.redirect {
             None => self.push_invalidation(env, connection, keys.as_deref()),
             Some(to) => {
-                let shard = to.shard(env.shards());
                 let from = connection;
-                if shard == env.id() {
+                if self.has_connection(to) {
                     return self.tell_in_place(env, from, to, keys.as_deref());
                 }
                 let redirected = Invalidation::Redirected { from, to, keys };
-                self.events.push(ClientEvent::Invalidate(shard, redirected));
+                self.mail(Address::Connection(to), Mail::Invalidation(redirected));
             }
         }
     }
@@ -123,9 +123,8 @@ impl Clients {
         if self.session_of(to).is_some() {
             return self.push_invalidation(env, to, keys);
         }
-        let shard = from.shard(env.shards());
         let broken = Invalidation::RedirectionBroken(from);
-        self.events.push(ClientEvent::Invalidate(shard, broken));
+        self.mail(Address::Connection(from), Mail::Invalidation(broken));
     }
 
     fn push_invalidation(

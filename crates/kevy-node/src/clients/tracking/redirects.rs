@@ -3,9 +3,8 @@
 
 use super::Invalidation;
 use super::client::{Mode, Tracking};
-use crate::base::Env;
 use crate::clients::Clients;
-use crate::clients::mail::Mail;
+use crate::clients::mail::{Address, Mail};
 use bytes::Bytes;
 use kevy_proto::ids::ConnectionId;
 use parking_lot::RwLock;
@@ -49,7 +48,6 @@ impl Clients {
     /// Mails changed keys, given with their causes, to whom the client `from` has chosen. False if it has chosen nobody.
     pub(crate) fn redirect_invalidation(
         &mut self,
-        env: &Env,
         from: ConnectionId,
         keys: &[(Bytes, Option<ConnectionId>)],
         is_broadcast: bool,
@@ -64,7 +62,7 @@ impl Clients {
         if !keys.is_empty() && is_broadcast == redirect.is_broadcast {
             let (to, keys) = (redirect.to, Some(keys));
             self.mail(
-                to.shard(env.shards()),
+                Address::Connection(to),
                 Mail::Invalidation(Invalidation::Redirected { from, to, keys }),
             );
         }

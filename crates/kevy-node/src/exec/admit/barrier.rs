@@ -23,6 +23,10 @@ pub(in crate::exec) struct Barrier {
     current: Vec<(ConnectionId, Slot)>,
     /// How many shards have not confirmed that one.
     awaited: u16,
+    /// How often sessions had moved when that one began.
+    moves: u64,
+    /// That one repeats a barrier during which a session moved, so none may move until it ends.
+    is_repeated: bool,
     /// Shards that have asked this one: before it last polled its connections, and since.
     due: Vec<ShardId>,
     asked: Vec<ShardId>,
@@ -87,6 +91,7 @@ impl Shard {
         let barrier = &mut self.exec.barrier;
         if barrier.awaited == 0 && !barrier.next.is_empty() {
             std::mem::swap(&mut barrier.current, &mut barrier.next);
+            barrier.moves = self.clients.moves();
             self.exec.barrier.awaited = self.shards();
             self.broadcast_control(ControlMessage::Barrier);
         }
@@ -104,6 +109,15 @@ impl Shard {
         self.exec.barrier.awaited -= 1;
         if self.exec.barrier.awaited > 0 {
             return;
+        }
+        let barrier = &mut self.exec.barrier;
+        if std::mem::take(&mut barrier.is_repeated) {
+            self.clients.end_sweep();
+        } else if barrier.moves != self.clients.moves() {
+            // A connection may have left a shard that had not read it yet for one that had already confirmed.
+            self.clients.begin_sweep();
+            barrier.is_repeated = true;
+            return barrier.next.append(&mut barrier.current);
         }
         for (connection, slot) in std::mem::take(&mut self.exec.barrier.current) {
             if let Some(session) = self.clients.session_of(connection) {

@@ -93,7 +93,8 @@ impl Shard {
         }
         if session.waits_for_shards() {
             session.state = State::Open;
-            if pipeline.is_cut {
+            // A session that streams requests would be in its next batch before it could move.
+            if pipeline.is_cut || session.is_leaving {
                 self.end_slice(&mut session);
             }
         }

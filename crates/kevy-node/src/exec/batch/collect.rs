@@ -134,7 +134,8 @@ impl Shard {
         let end = self.collect((session, decoder), window, input, count, Kind::Ordered);
         let open = self.exec.batches.open.as_mut();
         let part = open.and_then(|open| open.parts[store.index()].as_mut());
-        part.expect("it has the request").extra_cost += FULL_COST;
+        let part = part.expect("it has the request");
+        (part.extra_cost, part.is_slow) = (part.extra_cost + FULL_COST, true);
         end - start
     }
 

@@ -44,7 +44,7 @@ use std::sync::atomic::AtomicBool;
 const FULL_COST: usize = 128;
 /// With so many connections to read, a turn collects their single requests in common batches. Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
-/// The same if some shards accept no connections.
+/// The same if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
 /// How many empty batches a shard keeps for their buffers.
 const SPARE_BATCHES: usize = 16;
@@ -227,8 +227,9 @@ impl Shard {
     #[inline]
     pub(crate) fn expect_reads(&mut self, connections: usize) {
         self.exec.batches.expects_more = connections > 1;
-        self.exec.batches.is_gathering = connections > 1 && self.shards() > 1 && {
-            let all_accept = self.env.settings().accepting_shards() == self.shards();
+        let active = self.env.spread().active_shards;
+        self.exec.batches.is_gathering = connections > 1 && active > 1 && {
+            let all_accept = self.env.settings().accepting_shards() >= active;
             let many = if all_accept {
                 MANY_CONNECTIONS
             } else {

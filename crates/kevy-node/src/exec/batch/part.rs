@@ -18,6 +18,7 @@ const KEPT_BYTES: usize = 256 * 1024;
 
 /// It belongs to one shard at a time: the sender, then whoever runs it, then the sender again.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
@@ -31,6 +32,8 @@ pub(crate) struct Part {
     pub(super) extra_replies: usize,
     /// The same for [`Part::cost`].
     pub(super) extra_cost: usize,
+    /// It has a request that would hold up the sender, and so is worth waking an inactive owner for.
+    pub(super) is_slow: bool,
     pub(super) writes: bool,
     /// Other parts count on it, so it cannot be refused.
     pub(super) has_shares: bool,
@@ -178,6 +181,7 @@ impl Part {
         self.steps.clear();
         self.callers.clear();
         (self.extra_replies, self.extra_cost) = (0, 0);
+        self.is_slow = false;
         (self.writes, self.has_shares, self.needs_group) = (false, false, false);
         let Replies {
             mut bytes,

@@ -61,6 +61,13 @@ impl Shard {
         if window.len() < FEWEST_REQUESTS && !is_forced && !self.is_gathering() {
             return 0;
         }
+        // With one active shard no part runs on another core, and only writes gain by a batch: they share a commit group.
+        if self.env.spread().active_shards == 1
+            && !is_forced
+            && !(0..window.len()).any(|at| window.get(at).traits.may_write)
+        {
+            return 0;
+        }
         let fewest = match window.len() {
             _ if is_forced => 1,
             // Giving the latches up would cost more than a few requests gain.

@@ -40,7 +40,7 @@ impl Shard {
         }
         let costs: SmallVec<[_; 8]> = batch
             .parts()
-            .map(|part| (part.store, part.cost()))
+            .map(|part| (part.store, part.cost(), part.is_slow))
             .collect();
         self.enqueue(batch);
         self.stores.release();
@@ -123,10 +123,10 @@ impl Shard {
             || self.env.is_mutant(Mutation::HalfVisibleBatch)
     }
 
-    /// Runs the small parts of other stores, and wakes the owners of the rest. This shard's own part waits until they have been told.
-    fn start_parts(&mut self, costs: &[(ShardId, usize)]) {
+    /// Runs the small parts of other stores and those of inactive shards, and wakes the owners of the rest. This shard's own part waits until they have been told.
+    fn start_parts(&mut self, costs: &[(ShardId, usize, bool)]) {
         let (own, mut has_woken) = (self.env.id(), false);
-        for &(store, cost) in costs.iter().filter(|(store, _)| *store != own) {
+        for &(store, cost, is_slow) in costs.iter().filter(|(store, ..)| *store != own) {
             let accepts = store.0 < self.env.settings().accepting_shards();
             let is_small =
                 cost < if accepts {
@@ -134,8 +134,9 @@ impl Shard {
                 } else {
                     COMPUTE_ONLY_COST
                 } && (accepts || !self.env.is_simulated());
-            let helps =
-                self.exec.batches.shares_cores || (is_small && self.shared.queues.len(store) <= 1);
+            let helps = self.exec.batches.shares_cores
+                || !(is_slow || self.env.is_active(store))
+                || (is_small && self.shared.queues.len(store) <= 1);
             if !(helps && self.try_run_parts(store)) {
                 self.env.wake(store);
                 has_woken = true;

@@ -210,7 +210,7 @@ impl Shard {
         };
         let before = limits(&self.env);
         *self.env.settings_mut() = settings;
-        self.env.read_eviction();
+        self.env.read_startup();
         if limits(&self.env) != before {
             self.clients.bound_requests(&self.env);
             self.clients.count_all_memory(&self.env);

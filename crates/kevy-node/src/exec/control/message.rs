@@ -1,6 +1,7 @@
 //! What shards of one process say to each other: replies to batches, wake-ups, claims on whole stores, questions of
 //! the control plane, and the steps of loading, replication and scopes.
 
+use super::ControlMessage;
 use super::query::{Answer, Query};
 use crate::clients::{Asker, Invalidation, Publication};
 use crate::compat::{Offer, ScanOn, Served};
@@ -53,7 +54,7 @@ pub enum Message {
     Ask(TransactionId, Query),
     /// The answer.
     Told(TransactionId, Box<Answer>),
-    /// Let clients forget what they have cached.
+    /// No shard sends this any more: invalidations are mail.
     Invalidate(Vec<Invalidation>),
     /// A connection listens for changes of keys that begin with these prefixes.
     Listen(ConnectionId, Vec<Bytes>),
@@ -142,6 +143,28 @@ pub enum Message {
     Monitor(Bytes),
     #[doc(hidden)]
     AskHowFar(u64),
+}
+
+impl Message {
+    /// Whether the receiver may look at all of its sessions for this message, or change what they may do.
+    #[inline]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "few messages concern all sessions"
+    )]
+    pub(crate) fn is_sweep(&self) -> bool {
+        match self {
+            // Some clients send `WAIT` after every write, which would leave no moment for a move.
+            Self::Ask(_, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) => false,
+            Self::Ask(..) => true,
+            Self::Control(control) => matches!(
+                control.0,
+                ControlMessage::DisconnectClients | ControlMessage::HoldWrites
+            ),
+            Self::FromNode(message) => matches!(**message, ShardMessage::Deposed { .. }),
+            _ => false,
+        }
+    }
 }
 
 /// A request for a claim on a store. Only `transaction` and `claim` are read.

@@ -87,6 +87,9 @@ impl Shard {
     /// Sends `message` to `to`, which may be this shard.
     pub(crate) fn send(&mut self, to: ShardId, message: Message) {
         self.collect_messages();
+        if message.is_sweep() {
+            self.clients.begin_sweep();
+        }
         self.outbox.push(to, message);
     }
 
@@ -121,9 +124,6 @@ impl Shard {
         }
         for event in self.clients.take_events() {
             match event {
-                ClientEvent::Invalidate(to, invalidation) => self
-                    .outbox
-                    .push(to, Message::Invalidate(vec![invalidation])),
                 ClientEvent::MonitorLeft => self
                     .env
                     .all_shards()

@@ -166,6 +166,7 @@ impl Shard {
         let mut stats = self.metrics.read_stats().clone();
         stats.blocking_keys = figures.blocking_keys;
         stats.databases = figures.databases;
+        stats.core = self.env.spread().core;
         Summary {
             stats,
             keyspace: figures.keyspace,

@@ -66,7 +66,11 @@ impl Shard {
             self.discard_output(&mut session);
         }
         let announce = !session.replies.output().is_empty() || session.is_drained();
+        let is_leaving = session.is_leaving;
         self.clients.put_session(session);
+        if is_leaving {
+            self.clients.ask_to_leave(slot);
+        }
         if announce {
             self.clients.announce_output(&mut self.env, slot);
         }

@@ -51,6 +51,7 @@ impl Shard {
     ) -> Arc<BlockedRequest> {
         let waiter = Arc::new(BlockedRequest {
             connection: session.id,
+            home: self.env.id(),
             command: call.command,
             request: wait
                 .request
@@ -178,7 +179,7 @@ impl Shard {
         for id in &waiter.stores {
             self.stores.get(*id).waiters.remove(waiter.connection);
         }
-        let home = waiter.connection.shard(self.shards());
+        let home = waiter.home;
         self.metrics.stats().offers += u64::from(home != self.env.id());
         let took = self.env.clock().saturating_since(began);
         self.clients

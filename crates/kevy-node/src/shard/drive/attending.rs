@@ -28,6 +28,13 @@ pub(super) fn attend<H: Host + 'static>(
         present
             .into_iter()
             .for_each(|slot| shard.env.sockets().announce(slot));
+        // A client that has just moved here may be the one to end the script.
+        if shard.clients.has_mail(&shard.env) {
+            shard.clients.adopt_mailed_sessions(&mut shard.env);
+        }
+        if shard.clients.has_arrivals() {
+            shard.resume_arrivals();
+        }
         let mut events: Vec<Event> = pending.borrow_mut().drain(..).collect();
         host.borrow_mut().poll_events(&mut events);
         for event in events {

@@ -10,7 +10,19 @@ use std::fmt::Write;
 pub(super) fn shards(shard: &Shard, total: &Total) -> String {
     let refusal = shard.write_refusal();
     let code = refusal.as_ref().map_or("", |error| error.code());
-    let mut text = section("Shards", &[("write_refusal", code.into())]);
+    let (spread, moves) = (
+        shard.env.spread(),
+        total.sum(|of| of.stats.connection_moves),
+    );
+    let mut text = section(
+        "Shards",
+        &[
+            ("write_refusal", code.into()),
+            ("active_shards", spread.active_shards.to_string()),
+            ("active_shards_reason", spread.reason.into()),
+            ("connection_moves", moves.to_string()),
+        ],
+    );
     // Only the kernel knows when it writes back.
     let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
     for (index, summary) in total.summaries.iter().enumerate() {
@@ -30,6 +42,7 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
             [("unsynced_bytes", log.held_bytes), ("sync_lag_ms", lag)]
         });
         let fields = fields.into_iter().chain(of_log.into_iter().flatten());
+        let fields = fields.chain(stats.core.map(|core| ("core", core as u64)));
         let fields: Vec<_> = fields.map(|(name, of)| format!("{name}={of}")).collect();
         let _ = write!(text, "shard{index}:{}\r\n", fields.join(","));
     }

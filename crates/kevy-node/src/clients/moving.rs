@@ -1,0 +1,149 @@
+//! Sessions that move to another shard between two requests (decision 0028).
+//!
+//! A session takes its state along: unread input, unsent output, `MULTI` queue, watches, subscriptions and tracking. The stores
+//! know it by its id, which stays. Only what the shard keeps by slot is removed here and added there.
+
+use super::Clients;
+use super::session::{Session, State};
+use crate::base::{Door, Env, Mutation, Slot};
+use crate::store::{Dependencies, Stores};
+use kevy_proto::ids::ShardId;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The moves of one shard. A slot is in each collection at most once.
+#[derive(Debug, Default)]
+pub(super) struct Moving {
+    /// Sessions that are to leave, and may be between two requests now.
+    leaving: BTreeSet<Slot>,
+    /// Sessions that have come, and go on in the next turn.
+    arrived: Vec<Slot>,
+}
+
+/// What became of an attempt to move a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    Moved,
+    /// The host no longer wants that.
+    Cancelled,
+    /// No session of this shard can move at the moment.
+    Postponed,
+}
+
+impl Session {
+    /// Whether nothing ties it to its shard for good, as a shard port, a stream or a link to another member does.
+    fn is_movable(&self) -> bool {
+        matches!(self.peer.door, Door::Main | Door::Unix)
+            && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)
+            && !(self.forwarded.has_sent || self.is_input_closed || self.is_output_closed)
+    }
+}
+
+impl Clients {
+    /// The session is to move as soon as it is between two requests.
+    pub(crate) fn ask_to_leave(&mut self, slot: Slot) {
+        if let Some(session) = self.session_mut(slot) {
+            session.is_leaving = true;
+            self.moving.leaving.insert(slot);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_leaving(&self) -> bool {
+        !self.moving.leaving.is_empty()
+    }
+
+    /// The next session that can move now. One that waits for something comes up again when it has gone on. `has_yielded` says
+    /// whether a parked session only waits for its next time slice.
+    pub(crate) fn poll_leaving(&mut self, has_yielded: impl Fn(Slot) -> bool) -> Option<Slot> {
+        while let Some(slot) = self.moving.leaving.pop_first() {
+            let Some(session) = self.session_mut(slot) else {
+                continue;
+            };
+            session.is_leaving &= session.is_movable();
+            let is_between_requests = session.replies.outstanding() == 0
+                && (session.state == State::Open
+                    || (session.state == State::Parked && has_yielded(slot)));
+            if session.is_leaving && is_between_requests {
+                return Some(slot);
+            }
+        }
+        None
+    }
+
+    /// Moves a session that [`Clients::poll_leaving`] has named. `hand_over` gives its connection to another shard, and returns that
+    /// shard with the new slot. `gated` is what the session's output waits for at this shard's gate.
+    pub(crate) fn move_session(
+        &mut self,
+        (env, stores): (&mut Env, &Stores),
+        slot: Slot,
+        gated: &Dependencies,
+        hand_over: impl FnOnce(Slot) -> Option<(ShardId, Slot)>,
+    ) -> Attempt {
+        let shared = Arc::clone(&self.shared);
+        let Some(mut posting) = shared.mailboxes.open_for_move(env, stores) else {
+            self.moving.leaving.insert(slot);
+            return Attempt::Postponed;
+        };
+        let mut session = self.take_session(slot).expect("it is not at work");
+        session.is_leaving = false;
+        let Some((to, new_slot)) = hand_over(slot) else {
+            self.put_session(session);
+            return Attempt::Cancelled;
+        };
+        let env = posting.env();
+        assert_ne!(to, env.id());
+        self.connections.remove(&session.id);
+        self.subscriptions.remove_session(&session);
+        if session.subscribed.any() {
+            shared.directory.relocate(&session.subscribed, env.id(), to);
+        }
+        self.tracking -= usize::from(session.tracking.is_some());
+        self.replace_count(env, slot, std::mem::take(&mut session.counted), (0, false));
+
+        // The new shard's gate holds the output again, for everything that any of it has waited for.
+        session.replies.forget_holds();
+        session.dependencies.merge(gated);
+        (session.in_output_list, session.awaits_writable) = (false, false);
+        (session.slot, session.state) = (new_slot, State::Parked);
+        mutate(env, &mut session);
+        posting.put_session(to, session);
+        Attempt::Moved
+    }
+
+    /// Takes a session that another shard has mailed. It gets mail at once, and runs requests from the next turn on.
+    pub(super) fn adopt(&mut self, env: &mut Env, session: Box<Session>) {
+        let slot = session.slot;
+        assert!(
+            self.session(slot).is_none(),
+            "the host has chosen a free slot"
+        );
+        self.subscriptions.add_session(&session);
+        self.tracking += usize::from(session.tracking.is_some());
+        self.insert_session(session);
+        self.moving.arrived.push(slot);
+        self.note_delivery(env, slot);
+    }
+
+    #[inline]
+    pub(crate) fn has_arrivals(&self) -> bool {
+        !self.moving.arrived.is_empty()
+    }
+
+    pub(crate) fn take_arrivals(&mut self) -> Vec<Slot> {
+        std::mem::take(&mut self.moving.arrived)
+    }
+}
+
+/// Injects the simulator's bugs into a move.
+fn mutate(env: &Env, session: &mut Session) {
+    if env.is_mutant(Mutation::UngatedInMove) {
+        session.dependencies = Dependencies::default();
+    } else if env.is_mutant(Mutation::LostInMove) {
+        session.replies = super::ReplyOrder::default();
+    } else if env.is_mutant(Mutation::ReorderedInMove) {
+        let output = session.replies.output_mut();
+        let line = output.iter().position(|byte| *byte == b'\n');
+        output.rotate_left(line.map_or(0, |end| end + 1));
+    }
+}

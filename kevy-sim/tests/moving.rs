@@ -1,0 +1,90 @@
+//! Connections that move between shards, in every kind of simulation.
+
+use crate::seeds;
+use kevy_sim::moving::{has_administrator, is_chosen};
+use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::simulation::{Run, simulate};
+use kevy_sim::swarm::Options;
+use kevy_sim::workloads::Workload;
+
+const SEEDS: u64 = 120;
+
+/// The options of the `number`-th seed of a kind in which connections can move.
+fn nth(number: u64, kind: impl Fn(u64) -> Option<Options>) -> Options {
+    let moves = |options: &Options| is_chosen(options) && options.accept_shards > 1;
+    let mut all = (0..).filter_map(kind).filter(moves);
+    all.nth(number as usize).expect("seeds do not run out")
+}
+
+fn alone(number: u64, workload: Workload) -> Options {
+    nth(number, |seed| {
+        Some(Options::from_seed(seed, Some(workload)))
+    })
+}
+
+fn serializable(number: u64) -> Options {
+    alone(number, Workload::Serializable)
+}
+
+fn strings(number: u64) -> Options {
+    alone(number, Workload::Strings)
+}
+
+fn administered(number: u64) -> Options {
+    nth(number, |seed| {
+        Some(Options::from_seed(seed, None)).filter(has_administrator)
+    })
+}
+
+fn on_disk(number: u64) -> Options {
+    nth(number, |seed| {
+        Some(Options::from_seed(seed, None).with_disk())
+    })
+}
+
+fn hold(kind: impl Fn(u64) -> Options + Sync, seeds: u64) {
+    assert!(seeds::sweep(kind, seeds, &[]).moves() > seeds);
+}
+
+#[test]
+fn no_client_of_one_node_can_tell_that_it_moves() {
+    for kind in [serializable, strings, administered, on_disk] {
+        hold(kind, SEEDS);
+    }
+    hold(|number| alone(number, Workload::Queues), SEEDS);
+    seeds::repeat(administered);
+}
+
+#[test]
+fn groups_keep_their_promises_while_connections_move() {
+    for with in [
+        Options::with_replication,
+        Options::with_cluster,
+        Options::with_scopes,
+    ] {
+        hold(
+            |number| nth(number, |seed| Some(with(Options::from_seed(seed, None)))),
+            20,
+        );
+    }
+}
+
+#[test]
+fn each_mistake_in_a_move_is_caught() {
+    let cases: [(Mutant, seeds::Kind, &str); 5] = [
+        (Mutant::LostInMove, strings, "liveness"),
+        (Mutant::ReorderedInMove, serializable, "serializability"),
+        (Mutant::UngatedInMove, on_disk, "linearizability"),
+        (Mutant::StaleAddress, administered, "moved_state_is_kept"),
+        (
+            Mutant::MoveDuringQuestion,
+            administered,
+            "clients_are_seen_once",
+        ),
+    ];
+    for (mutant, kind, check) in cases {
+        let run = |number| with_mutant(Some(mutant), || simulate(kind(number), &Run::default()));
+        let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
+        assert!(violations.any(|of| of.check == check), "{mutant:?}");
+    }
+}
