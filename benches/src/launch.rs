@@ -369,6 +369,13 @@ fn run_words(
 ) -> Result<Running, Error> {
     target.prepare(scratch.path(), port)?;
     let mut command = command(words, scratch)?;
+    if target
+        .kevy()
+        .is_some_and(|kevy| kevy.accept_shards.is_some())
+    {
+        // A given number is measured as a fixed one. Older releases would refuse a flag.
+        command.env("KEVY_ADAPTIVE_SHARDS", "no");
+    }
     let begun = Instant::now();
     let mut running = Running {
         process: Process::spawn(&mut command, cores)?,

@@ -28,6 +28,7 @@ pub mod load;
 pub mod loader;
 pub mod measure;
 pub mod memory;
+mod newcomer;
 pub mod options;
 pub mod persistence;
 pub mod plan;

@@ -18,6 +18,7 @@ use crate::large_values::LargeValueOptions;
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
 use crate::memory::Shape;
+use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
@@ -46,7 +47,7 @@ pub struct Options {
     /// kevy's --threads [default: the number of --server-cores, else 1; 2 with --idle]
     #[arg(long, value_parser = at_least_one)]
     pub threads: Option<usize>,
-    /// kevy's --accept-shards values to sweep: numbers, `unset`, or `auto` for those around c/20
+    /// kevy's --accept-shards values to sweep: numbers, which are fixed; `unset`, where kevy adapts; or `auto` for that, all shards and those around c/20
     #[arg(long, value_delimiter = ',', value_name = "LIST")]
     pub accept_shards: Vec<Accept>,
     /// Start kevy with --cluster
@@ -218,6 +219,8 @@ pub(crate) struct CommandLine {
     pub(crate) scaling: ScalingOptions,
     #[command(flatten)]
     pub(crate) deployed: DeployedOptions,
+    #[command(flatten)]
+    pub(crate) newcomer: NewcomerOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {
@@ -317,6 +320,24 @@ impl Options {
             accept_shards: None,
             cluster: self.cluster || !self.hop.is_empty(),
         }))
+    }
+
+    /// Kevy and the words of the baseline's command, for a `mode` that compares just these two.
+    pub(crate) fn kevy_and_peer(
+        &self,
+        baseline: &str,
+        mode: &str,
+    ) -> Result<(KevyArgs, Vec<String>), Error> {
+        let peer = self
+            .other_servers()
+            .into_iter()
+            .find(|peer| peer.name == baseline);
+        match (self.kevy_args()?, peer.map(|peer| peer.launch)) {
+            (Some(kevy), Some(Launch::Command(peer))) => Ok((kevy, peer)),
+            _ => Err(Error::Usage(format!(
+                "{mode} needs a --server as its baseline"
+            ))),
+        }
     }
 
     /// The other servers; redis-server where none is given and it is installed.

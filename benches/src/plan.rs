@@ -154,7 +154,7 @@ fn variants(kevy: &KevyArgs, accepts: &[Accept], connections: usize) -> Result<V
                 )));
             }
             Accept::Auto => {
-                counts.push(None);
+                counts.extend([None, Some(kevy.threads)]);
                 counts.extend(auto_counts(connections, kevy.threads).map(Some));
             }
         }
@@ -248,11 +248,25 @@ mod tests {
         let plan = plan("--threads 10 --accept-shards auto -c 50,100,1000 -P 1").unwrap();
         assert_eq!(
             names(&plan.cells[0]),
-            ["redis", "kevy", "kevy/n=2", "kevy/n=3", "kevy/n=4"]
+            [
+                "redis",
+                "kevy",
+                "kevy/n=2",
+                "kevy/n=3",
+                "kevy/n=4",
+                "kevy/n=10"
+            ]
         );
         assert_eq!(
             names(&plan.cells[1]),
-            ["redis", "kevy", "kevy/n=4", "kevy/n=5", "kevy/n=7"]
+            [
+                "redis",
+                "kevy",
+                "kevy/n=4",
+                "kevy/n=5",
+                "kevy/n=7",
+                "kevy/n=10"
+            ]
         );
         assert_eq!(names(&plan.cells[2]), ["redis", "kevy", "kevy/n=10"]);
     }

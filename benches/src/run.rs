@@ -14,6 +14,7 @@ use crate::handover::{self, HandoverOptions};
 use crate::hit_rate::{self, HitRateOptions};
 use crate::large_values::{self, LargeValueOptions};
 use crate::measure::{Sample, Setup, measure};
+use crate::newcomer::{self, NewcomerOptions};
 use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
@@ -50,6 +51,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.deployed.is_on {
         return run_deployed(&line.options, &line.deployed);
+    }
+    if line.newcomer.is_on {
+        return run_newcomer(&line.options, &line.newcomer);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -331,6 +335,14 @@ fn run_deployed(options: &Options, selected: &DeployedOptions) -> Result<Vec<Str
     println!("{}", deployed::table(&rows));
     write_json(options.json.as_deref(), &rows)?;
     Ok(deployed::findings(&rows, &options.floor))
+}
+
+fn run_newcomer(options: &Options, selected: &NewcomerOptions) -> Result<Vec<String>, Error> {
+    let (plan, _) = prepare(options)?;
+    let rows = newcomer::measure(options, &plan.baseline, selected)?;
+    println!("{}", newcomer::table(&rows));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(newcomer::findings(&rows, &options.floor, selected))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

@@ -428,6 +428,27 @@ fn deployed_reports_every_workload_and_gates_by_pipeline() {
 }
 
 #[test]
+fn newcomer_reports_every_workload_and_gates_both_ratios() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_perfgate"));
+    command.arg("--kevy").arg(stand_in(directory.path(), ""));
+    command.args(
+        "--newcomer --busy-core --rounds 1 --round-trips 100 --floor 16:1e9 --one-shard-floor 1e9"
+            .split(' '),
+    );
+    let output = command.output().expect("perfgate starts");
+    let (table, errors) = (text(&output.stdout), text(&output.stderr));
+    let findings =
+        ["to the baseline is below", "to one shard is below"].map(|of| errors.matches(of).count());
+    assert_eq!(findings, [2, 6], "{errors}");
+    assert_eq!(
+        (output.status.code(), cells(&table).len()),
+        (Some(1), 7),
+        "{table}"
+    );
+}
+
+#[test]
 fn usage_faults_exit_with_two() {
     for bad in [
         &["--kevy", "/nowhere/kevy"][..],

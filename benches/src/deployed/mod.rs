@@ -14,7 +14,6 @@ use crate::error::{Doing, Error};
 use crate::gate::Floor;
 use crate::interrupt;
 use crate::large_values::word;
-use crate::launch::Launch;
 use crate::load::{Load, PreparedBatch, Replay, check_errors};
 use crate::measure::Setup;
 use crate::options::Options;
@@ -102,17 +101,7 @@ pub(crate) fn measure(
     setup: &Setup,
     selected: &DeployedOptions,
 ) -> Result<Vec<Row>, Error> {
-    let peer = options
-        .other_servers()
-        .into_iter()
-        .find(|peer| peer.name == baseline);
-    let (Some(kevy), Some(Launch::Command(peer))) =
-        (options.kevy_args()?, peer.map(|peer| peer.launch))
-    else {
-        return Err(Error::Usage(
-            "--deployed needs a --server as its baseline".into(),
-        ));
-    };
+    let (kevy, peer) = options.kevy_and_peer(baseline, "--deployed")?;
     let deployments = match &selected.deployments[..] {
         [] => Deployment::value_variants(),
         given => given,
