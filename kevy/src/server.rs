@@ -1,12 +1,14 @@
 //! A running server: one glommio executor with one shard per core, from the first check to the last exit code.
 
-use crate::glommio_host::balance::Balancer;
+mod seat;
+
+use crate::glommio_host::adaptation;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
-use crate::glommio_host::network::{ConnectionCount, DOORBELL};
+use crate::glommio_host::network::DOORBELL;
+use crate::glommio_host::probe;
 use crate::glommio_host::runtime::{Running, Runtime};
-use crate::glommio_host::{GlommioHost, HostParts, probe};
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
@@ -17,27 +19,25 @@ use crate::startup::service_manager::{State, notify};
 use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
-use kevy_node::drive::drive;
 use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::healing::{DataSource, set_damage_aside};
 use kevy_node::host::{Clock, Door, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::message::Message;
-use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::{Restart, keep_shard_count};
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::GroupMemory;
-use kevy_node::shard::{Process, Shard, ShardConfig};
+use kevy_node::shard::Process;
 use kevy_node::switching::{prepare_restart, resume_scopes};
-use kevy_proto::ids::ShardId;
 use mio::{Poll, Waker};
+use seat::seats;
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, channel};
 
 /// Runs the server until it is told to stop. Exit code 0 after a clean shutdown, 1 if it did not start or had to stop.
 ///
@@ -257,17 +257,20 @@ fn run_shards(
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
     let addresses = addresses(&listeners, Door::is_for_clients);
-    let plan = Plan::new(settings);
-    if !plan.is_pinned() {
-        tracing::info!(
-            "Shards are not pinned: there are more of them than usable cores, or a CPU quota"
-        );
-    }
+    let plan = Plan::new(settings, &common.startup);
     let (polls, doorbells) =
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
     signals::listen(Arc::clone(&doorbells))
         .map_err(StartError::while_doing("listen for signals"))?;
-    let mut seats = seats(settings, common, &plan, polls, listeners, &doorbells);
+    let ports = mesh::<Message>(&doorbells);
+    let (bells, accepting) = (
+        ports.iter().map(MeshPort::bell),
+        settings.accepting_shards(),
+    );
+    let (gauges, _controller) = adaptation::start(bells, accepting.into(), plan.capacity())
+        .map_err(StartError::while_doing("start a thread"))?;
+    let ends = (ports, gauges, polls);
+    let mut seats = seats(settings, common, &plan, ends, listeners, &doorbells);
     for seat in &mut seats {
         seat.config.election = member.election;
         seat.group.clone_from(&member.group);
@@ -281,7 +284,7 @@ fn run_shards(
     let mut running = Vec::with_capacity(seats.len());
     let mut result = Ok(None);
     for seat in seats {
-        match seat.start(&plan, ready.clone()) {
+        match seat.start(ready.clone()) {
             Ok(executor) => running.push(executor),
             Err(error) => result = result.and(Err(error)),
         }
@@ -343,125 +346,6 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
         .map(|poll| Ok(Doorbell::new(Waker::new(poll.registry(), DOORBELL)?)))
         .collect::<io::Result<Vec<_>>>()?;
     Ok((polls, doorbells.into()))
-}
-
-/// What a shard takes along to its executor.
-struct Seat {
-    parts: HostParts,
-    config: ShardConfig,
-    group: GroupMemory,
-    preload: Vec<Preload>,
-    directory: Arc<ServerDirectory>,
-    reclaimer: BackgroundReclaimer,
-    doorbells: Arc<[Doorbell]>,
-    startup: Startup,
-    board: Option<Board>,
-}
-
-fn seats(
-    settings: &Arc<Settings>,
-    common: &Common,
-    plan: &Plan,
-    polls: Vec<Poll>,
-    listeners: ListenersByShard,
-    doorbells: &Arc<[Doorbell]>,
-) -> Vec<Seat> {
-    let clock = HostClock::start();
-    let count = ConnectionCount::default();
-    let ports = mesh::<Message>(doorbells);
-    let accepting = usize::from(settings.accepting_shards());
-    let bells = ports.iter().take(accepting).map(MeshPort::bell);
-    let mut balancers = Balancer::for_shards(bells).into_iter();
-    let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
-    let mut seats = Vec::with_capacity(ports.len());
-    let replication = ReplicationConfig {
-        replica_id: format!("{:016x}", HostEntropy.next_u64()),
-        branch: u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64()),
-        held_bytes: None,
-    };
-    for (((id, mesh), poll), listeners) in (0..).zip(ports).zip(polls).zip(listeners) {
-        seats.push(Seat {
-            parts: HostParts {
-                runtime: common.runtime,
-                poll,
-                listeners,
-                count: count.clone(),
-                balancer: balancers.next().filter(|_| accepting > 1),
-                tcp_keepalive: settings.server.tcp_keepalive,
-                mesh,
-                clock,
-                may_spin: plan.may_spin(),
-                directory: Some(PathBuf::from(&settings.server.dir)),
-                segment: Arc::clone(&segments[usize::from(id)]),
-                segments: Arc::clone(&segments),
-            },
-            config: ShardConfig {
-                id: ShardId(id),
-                settings: Arc::clone(settings),
-                seed: HostEntropy.next_u64(),
-                process: common.process.clone(),
-                now: clock.now(),
-                journal: None,
-                replication: replication.clone(),
-                election: None,
-                scopes: None,
-            },
-            group: GroupMemory::default(),
-            preload: Vec::new(),
-            directory: Arc::clone(&common.directory),
-            reclaimer: common.reclaimer.clone(),
-            doorbells: Arc::clone(doorbells),
-            startup: common.startup.clone(),
-            board: common.board.clone(),
-        });
-    }
-    seats
-}
-
-impl Seat {
-    /// Starts the shard's executor. The shard says `ready` once it serves.
-    fn start(self, plan: &Plan, ready: Sender<()>) -> Result<Running, StartError> {
-        let id = self.config.id;
-        let runtime = self.parts.runtime;
-        runtime
-            .spawn(&format!("shard-{id}"), plan.core(id.index()), move || {
-                self.run(ready)
-            })
-            .map_err(|error| StartError::Executor {
-                shard: id.0,
-                error: error.to_string(),
-            })
-    }
-
-    /// The shard's whole life. When it ends, for whatever reason, the others end too.
-    async fn run(self, ready: Sender<()>) -> io::Result<()> {
-        let mut shard = Shard::with_memory(self.config, &self.group);
-        shard.set_startup(self.startup);
-        shard.set_commit(env!("BUILD_COMMIT"));
-        shard.set_reclaimer(Box::new(self.reclaimer));
-        shard.set_data_directory(self.directory);
-        if let Some(board) = self.board {
-            shard.report_to(Box::new(board));
-        }
-        let preloaded = self
-            .preload
-            .into_iter()
-            .try_for_each(|preload| preload.put_into(&mut shard));
-        let result = match preloaded.and_then(|()| GlommioHost::new(self.parts)) {
-            Ok(host) => {
-                let say_ready = move || {
-                    // The receiver is gone only if another shard could not start.
-                    let _ = ready.send(());
-                };
-                Box::pin(drive(shard, host, say_ready)).await
-            }
-            Err(error) => Err(error),
-        };
-        if result.as_ref().err().and_then(Restart::of).is_none() {
-            signals::stop_all(&self.doorbells);
-        }
-        result
-    }
 }
 
 /// For `INFO server`.

@@ -40,6 +40,11 @@ impl Spec {
         }
     }
 
+    /// The same with its clients spread evenly, so that they meet across shards however light the load is.
+    pub fn spread(threads: u16) -> Self {
+        Self::threads(threads).arg("--adaptive-shards").arg("no")
+    }
+
     /// Lets only the first `count` shards accept connections.
     #[must_use]
     pub fn accept_shards(self, count: u16) -> Self {
@@ -336,4 +341,33 @@ impl Ended {
             stderr: process.stderr(),
         }
     }
+}
+
+/// Runs `test` while the server's connections keep gathering on one shard and spreading over all. Returns how often one has moved.
+pub fn while_connections_move(server: &Server, test: impl FnOnce() + Send) -> u64 {
+    let mut operator = server.connect();
+    std::thread::scope(|scope| {
+        let test = scope.spawn(test);
+        for setting in ["no", "yes"]
+            .into_iter()
+            .cycle()
+            .take_while(|_| !test.is_finished())
+        {
+            assert_eq!(
+                operator.ask(&["CONFIG", "SET", "adaptive-shards", setting]),
+                Reply::ok()
+            );
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        if let Err(panic) = test.join() {
+            std::panic::resume_unwind(panic);
+        }
+    });
+    let info = operator.run("INFO shards").text();
+    let moves = info
+        .lines()
+        .find_map(|line| line.strip_prefix("connection_moves:"));
+    moves
+        .and_then(|moves| moves.parse().ok())
+        .expect("INFO counts the moves")
 }

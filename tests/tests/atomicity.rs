@@ -72,7 +72,7 @@ fn mset(keys: &[String], value: &str) -> Vec<String> {
 
 fn over_all_shards(test: impl Fn(&Server, u16, &[String])) {
     for shards in SHARDS {
-        let server = Spec::threads(shards).start();
+        let server = Spec::spread(shards).start();
         test(&server, shards, &key_on_each_shard("k", shards));
     }
 }

@@ -11,11 +11,15 @@ use std::time::Duration;
 const CLIENTS: usize = 8;
 const ROUNDS: usize = 300;
 
-/// Four shards that all accept, and four of which two only compute.
+/// Four shards that all have clients, four of which two only compute, and four that adapt.
 fn servers() -> impl Iterator<Item = Server> {
-    [4, 2]
-        .into_iter()
-        .map(|accepting| Spec::threads(4).accept_shards(accepting).durable().start())
+    [
+        Spec::spread(4),
+        Spec::spread(4).accept_shards(2),
+        Spec::threads(4),
+    ]
+    .into_iter()
+    .map(|spec| spec.durable().start())
 }
 
 fn pipeline(connection: &mut Connection, requests: &[&[&str]]) -> Vec<Reply> {
@@ -161,7 +165,7 @@ fn what_was_sent_is_answered_after_a_half_close_and_runs_after_a_close() {
 
 #[test]
 fn maxmemory_is_one_limit_for_all_shards() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let mut connection = server.connect();
     connection.run("CONFIG SET maxmemory 4mb");
     let element = "x".repeat(100_000);
@@ -187,7 +191,7 @@ fn maxmemory_is_one_limit_for_all_shards() {
 
 #[test]
 fn an_idle_server_evicts_from_all_shards() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let (mut connection, mut subscriber) = (server.connect(), server.connect());
     let keys = key_on_each_shard("k", 4);
     connection.run(&format!("MSET {} 0", keys.join(" 0 ")));
@@ -202,7 +206,7 @@ fn an_idle_server_evicts_from_all_shards() {
 
 #[test]
 fn scripts_see_the_whole_process() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let mut subscribers: Vec<_> = (0..8).map(|_| server.connect()).collect();
     subscribers
         .iter_mut()
@@ -262,7 +266,7 @@ fn every_shard_answers_while_a_slow_script_holds_all_stores() {
 
 #[test]
 fn a_shutdown_within_a_slow_script_keeps_nothing_of_its_transaction() {
-    let server = Spec::threads(4).durable().start();
+    let server = Spec::spread(4).durable().start();
     let (mut connection, mut other) = (server.connect(), server.connect());
     connection.run("CONFIG SET busy-reply-threshold 10");
     let requests = b"MULTI\r\nSET a 1\r\nEVAL \"redis.call('set', 'z', 1) while true do end\" 0\r\nSET b 1\r\nEXEC\r\n";
@@ -271,7 +275,7 @@ fn a_shutdown_within_a_slow_script_keeps_nothing_of_its_transaction() {
     other.send(b"SHUTDOWN NOSAVE\r\n").expect("it is sent");
     let replies = connection.read_to_end().expect("replies");
     assert!(replies.ends_with(b"+QUEUED\r\n-ERR The server is shutting down\r\n"));
-    let server = Spec::threads(4).durable().start_in(server.ended().1);
+    let server = Spec::spread(4).durable().start_in(server.ended().1);
     assert_eq!(server.connect().run("DBSIZE"), Reply::Integer(0));
 }
 

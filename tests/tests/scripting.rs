@@ -41,7 +41,7 @@ fn compared(reply: &[u8], shards: u16) -> String {
 fn scripts_reply_byte_for_byte_as_those_of_redis() {
     let redis = Redis::start();
     for shards in [1, 4] {
-        let kevy = Spec::threads(shards).start();
+        let kevy = Spec::spread(shards).start();
         for version in ["2", "3"] {
             let (mut theirs, mut ours) = (redis.connect(), kevy.connect());
             for connection in [&mut theirs, &mut ours] {
@@ -78,7 +78,7 @@ const TRANSFER: &str = "
 
 #[test]
 fn nobody_sees_a_script_over_shards_half_done() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let keys = key_on_each_shard("account", 4);
     let mut setup = server.connect();
     keys.iter().for_each(|key| {
@@ -122,7 +122,7 @@ fn nobody_sees_a_script_over_shards_half_done() {
 
 #[test]
 fn a_script_may_use_keys_that_it_does_not_declare() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let mut connection = server.connect();
     let keys = key_on_each_shard("k", 4);
     let script =
@@ -156,7 +156,7 @@ fn a_script_may_use_keys_that_it_does_not_declare() {
 
 #[test]
 fn undeclared_keys_behind_declared_ones_are_refused_once_at_most() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let mut connection = server.connect();
     let keys = key_on_each_shard("k", 4);
     let script = "redis.call('set', KEYS[1], 'x') return redis.call('set', ARGV[1], 'y')";
@@ -178,7 +178,7 @@ fn undeclared_keys_behind_declared_ones_are_refused_once_at_most() {
 #[test]
 fn hostile_scripts_end_with_an_error_and_leave_the_server_alive() {
     for shards in [1, 4] {
-        let server = Spec::threads(shards).start();
+        let server = Spec::spread(shards).start();
         let mut connection = server.connect();
         for script in [
             "local s = 'x' while true do s = s .. s end",
@@ -212,7 +212,7 @@ fn hostile_scripts_end_with_an_error_and_leave_the_server_alive() {
 #[test]
 fn a_slow_script_makes_others_busy_until_it_is_killed() {
     for shards in [1, 4] {
-        let server = Spec::threads(shards).start();
+        let server = Spec::spread(shards).start();
         let (mut slow, mut other) = (server.connect(), server.connect());
         other.run("CONFIG SET busy-reply-threshold 20");
         for script in [
@@ -259,7 +259,7 @@ redis.register_function{function_name='look', callback=function(keys)
 end, flags={'no-writes'}, description='looks'}";
 
 fn durable(shards: u16, directory: TempDir) -> Server {
-    Spec::threads(shards).durable().start_in(directory)
+    Spec::spread(shards).durable().start_in(directory)
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn functions_and_what_scripts_did_are_there_after_a_restart() {
 
 #[test]
 fn a_script_loaded_over_one_connection_is_known_to_all() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let digest = server
         .connect()
         .ask(&["SCRIPT", "LOAD", "return ARGV[1]"])
@@ -327,7 +327,7 @@ fn a_script_loaded_over_one_connection_is_known_to_all() {
 #[test]
 fn libraries_go_between_servers_by_dump_and_restore() {
     let redis = Redis::start();
-    let kevy = Spec::threads(4).start();
+    let kevy = Spec::spread(4).start();
     let (mut theirs, mut ours) = (redis.connect(), kevy.connect());
     theirs.ask(&["FUNCTION", "LOAD", LIBRARY]);
     let Reply::Bulk(payload) = theirs.run("FUNCTION DUMP") else {

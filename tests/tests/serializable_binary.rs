@@ -9,7 +9,7 @@ use kevy_sim::history::{History, Operation};
 use kevy_sim::reply::{Reply, Request, bulk, request};
 use kevy_sim::workloads::serializable::{Generator, Role};
 use kevy_tests::connection::{self, Connection};
-use kevy_tests::server::{Server, Spec};
+use kevy_tests::server::{Server, Spec, while_connections_move};
 use std::sync::{Barrier, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,22 +25,28 @@ const BLOCKED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
 fn two_shards_are_strictly_serializable() {
-    hold(Spec::threads(2), 0);
+    hold(&Spec::spread(2).durable().start(), 0);
 }
 
 #[test]
 fn four_shards_are_strictly_serializable() {
-    hold(Spec::threads(4), 1 << 32);
+    hold(&Spec::spread(4).durable().start(), 1 << 32);
 }
 
 #[test]
 fn compute_only_shards_are_strictly_serializable() {
-    hold(Spec::threads(4).accept_shards(1), 2 << 32);
+    hold(&Spec::spread(4).accept_shards(1).durable().start(), 2 << 32);
+}
+
+#[test]
+fn connections_that_move_are_strictly_serializable() {
+    let server = Spec::threads(4).durable().start();
+    assert!(while_connections_move(&server, || hold(&server, 3 << 32)) > 0);
 }
 
 #[test]
 fn a_read_of_a_later_write_of_the_same_connection_is_caught() {
-    let mut history = round(&Spec::threads(2).start(), 3);
+    let mut history = round(&Spec::spread(2).start(), 3);
     assert_eq!(check(&history), Ok(()));
     let mut swaps = history.iter_mut().filter(|o| {
         let is_queued = matches!(o.reply(), Some(Reply::Simple(_)));
@@ -51,13 +57,12 @@ fn a_read_of_a_later_write_of_the_same_connection_is_caught() {
     assert_eq!(check(&history).unwrap_err().check, "serializability");
 }
 
-fn hold(spec: Spec, first_seed: u64) {
+fn hold(server: &Server, first_seed: u64) {
     let rounds = std::env::var("KEVY_SERIALIZABLE_ROUNDS").map_or(ROUNDS, |text| {
         text.parse().expect("KEVY_SERIALIZABLE_ROUNDS is a number")
     });
-    let server = spec.durable().start();
     for seed in first_seed..first_seed + rounds {
-        if let Err(violation) = check(&round(&server, seed)) {
+        if let Err(violation) = check(&round(server, seed)) {
             panic!("seed {seed}: {violation}");
         }
     }

@@ -1,19 +1,22 @@
-//! Spreads clients evenly over the shards that accept.
+//! Carries connections between the shards that accept, and counts them.
 //!
-//! The kernel picks a listener by a hash of the addresses, which is uneven for tens of connections, and a Unix socket has one
-//! listener. So the shard that accepts a connection hands it to the one with the fewest clients, before anything is read.
+//! The kernel picks a listener by a hash of the addresses, and a Unix socket has one listener. So the shard that accepts a connection
+//! hands it to the active shard with the fewest clients, before anything is read. Connections that move later take the same way.
 
 use super::mesh::Bell;
 use crossbeam_utils::CachePadded;
+use kevy_node::host::Slot;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many connections may wait for one shard. The shard that accepts further ones keeps them.
+/// How many connections may wait for one shard. Further ones stay where they are.
 const MAX_WAITING: usize = 1024;
 
 /// One shard's view of all that accept. `C` is a connection.
 pub(crate) struct Balancer<C> {
     own: usize,
+    /// The first so many shards get connections.
+    targets: usize,
     shards: Arc<[CachePadded<Inbox<C>>]>,
 }
 
@@ -22,7 +25,30 @@ struct Inbox<C> {
     clients: Arc<AtomicUsize>,
     waiting: Mutex<Vec<(C, Assigned)>>,
     has_waiting: AtomicBool,
+    slots: Slots,
     bell: Bell,
+}
+
+/// The free slots of a shard. Another shard takes one for a connection that it moves there.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Slots(Arc<Mutex<(Vec<Slot>, u32)>>);
+
+impl Slots {
+    pub(super) fn take(&self) -> Slot {
+        let (free, unused) = &mut *lock(&self.0);
+        free.pop().unwrap_or_else(|| {
+            *unused += 1;
+            Slot(*unused - 1)
+        })
+    }
+
+    pub(super) fn give_back(&self, slots: impl IntoIterator<Item = Slot>) {
+        lock(&self.0).0.extend(slots);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A connection's place among the clients of a shard.
@@ -49,36 +75,67 @@ impl<C> Balancer<C> {
             clients: Arc::default(),
             waiting: Mutex::default(),
             has_waiting: AtomicBool::new(false),
+            slots: Slots::default(),
             bell,
         };
         let shards: Arc<[_]> = bells.map(inbox).map(CachePadded::new).collect();
         let balancer = |own| Self {
             own,
+            targets: shards.len(),
             shards: Arc::clone(&shards),
         };
         (0..shards.len()).map(balancer).collect()
     }
 
-    /// Hands `connection` to the shard with the fewest clients. It comes back if that is this one.
+    /// From now on only the first `count` shards get connections.
+    pub(super) fn set_targets(&mut self, count: usize) {
+        self.targets = count.min(self.shards.len());
+    }
+
+    pub(super) fn is_target(&self, shard: usize) -> bool {
+        shard < self.targets
+    }
+
+    pub(super) fn own(&self) -> usize {
+        self.own
+    }
+
+    pub(super) fn slots(&self, shard: usize) -> &Slots {
+        &self.shards[shard].slots
+    }
+
+    pub(super) fn clients(&self, shard: usize) -> usize {
+        self.shards[shard].clients.load(Ordering::Relaxed)
+    }
+
+    /// The target with the fewest clients. Among equals it is this shard or the next.
+    pub(super) fn emptiest(&self) -> usize {
+        let targets = (self.own..self.own + self.targets).map(|shard| shard % self.targets);
+        let emptiest = targets.min_by_key(|shard| self.clients(*shard));
+        emptiest.expect("there is always a target")
+    }
+
+    /// Hands `connection` to the target with the fewest clients. It comes back if that is this shard.
     pub(crate) fn place(&self, connection: C) -> Option<(C, Assigned)> {
-        let own = &self.shards[self.own];
-        let others = self.shards.iter().cycle().skip(self.own);
-        let clients = |inbox: &&CachePadded<Inbox<C>>| inbox.clients.load(Ordering::Relaxed);
-        let chosen = others.take(self.shards.len()).min_by_key(clients);
-        if let Some(chosen) = chosen.filter(|chosen| !std::ptr::eq(*chosen, own)) {
-            let mut waiting = chosen
-                .waiting
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            if waiting.len() < MAX_WAITING {
-                waiting.push((connection, chosen.assign()));
-                chosen.has_waiting.store(true, Ordering::SeqCst);
-                drop(waiting);
-                chosen.bell.ring();
-                return None;
-            }
+        let (to, mut kept) = (self.emptiest(), Some(connection));
+        if to != self.own {
+            self.send(to, || kept.take());
         }
-        Some((connection, own.assign()))
+        kept.map(|connection| (connection, self.shards[self.own].assign()))
+    }
+
+    /// Hands what `connection` returns to another shard. It is not called if too many wait for that shard.
+    pub(super) fn send(&self, to: usize, connection: impl FnOnce() -> Option<C>) {
+        let inbox = &self.shards[to];
+        let mut waiting = lock(&inbox.waiting);
+        if waiting.len() < MAX_WAITING
+            && let Some(connection) = connection()
+        {
+            waiting.push((connection, inbox.assign()));
+            inbox.has_waiting.store(true, Ordering::SeqCst);
+            drop(waiting);
+            inbox.bell.ring();
+        }
     }
 
     /// The connections that other shards have handed to this one.
@@ -88,7 +145,7 @@ impl<C> Balancer<C> {
         if !own.has_waiting.load(Ordering::SeqCst) {
             return Vec::new();
         }
-        let mut waiting = own.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&own.waiting);
         own.has_waiting.store(false, Ordering::SeqCst);
         std::mem::take(&mut *waiting)
     }
@@ -117,6 +174,15 @@ mod tests {
         taken[5].pop();
         assert!(all[9].place(32).is_none());
         assert_eq!(all[5].take()[0].0, 32);
+    }
+
+    #[test]
+    fn an_inactive_shard_hands_on_every_connection_that_it_accepts() {
+        let mut all = balancers(4);
+        all[3].set_targets(2);
+        assert!((0..6).all(|number| all[3].place(number).is_none()));
+        let clients: Vec<_> = (0..4).map(|shard| all[0].clients(shard)).collect();
+        assert_eq!(clients, [3, 3, 0, 0]);
     }
 
     #[test]

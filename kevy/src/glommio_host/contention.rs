@@ -18,6 +18,8 @@ const SAMPLE_AGE: Duration = Duration::from_millis(50);
 const CONTENDED_ONE_IN: u64 = 10;
 /// How long the core then counts as contended, at first and at most.
 const HOLD: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(512));
+/// The hold after four contended samples in short succession. Fewer may be a passing task of the kernel.
+const LASTING_HOLD: Duration = Duration::from_millis(256);
 
 /// Watches one thread's core. To be used on that thread only. Times are nanoseconds on the caller's monotonic clock.
 #[derive(Debug)]
@@ -49,6 +51,11 @@ impl Contention {
             self.sample(now, waited);
         }
         now < self.contended_until
+    }
+
+    /// Whether the core is contended at `now`, and has been for some time.
+    pub(crate) fn is_lasting(&mut self, now: u64) -> bool {
+        self.is_contended(now) && self.hold >= LASTING_HOLD
     }
 
     /// Takes in that the thread was kept waiting for `waited` nanoseconds in all its life.

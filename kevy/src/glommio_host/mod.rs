@@ -1,13 +1,15 @@
 //! The host in production: one glommio executor per shard, on Linux, or one plain thread ([`runtime`]).
 //!
 //! * [`network`]: connections; [`listener`]: where they come from; [`connecting`]: those that a shard asks for;
+//! * [`adaptation`]: how many shards have connections; [`balance`]: how those get there; [`pinning`]: the shard's core;
 //! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
 //! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`moderation`]: when to pause instead;
 //!   [`executor`], [`wakeups`]: getting along with glommio;
 //! * [`disk`], [`syncer`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
 //!
-//! [`GlommioHost`] joins them for one shard, and decides how to wait.
+//! [`GlommioHost`] joins them for one shard. It decides how to wait in [`waiting`], and follows the adaptation in [`spreading`].
 
+pub(crate) mod adaptation;
 pub(crate) mod balance;
 pub(crate) mod clock;
 pub(crate) mod connecting;
@@ -24,16 +26,20 @@ pub(crate) mod mesh;
 pub(crate) mod moderation;
 pub(crate) mod network;
 pub(crate) mod park;
+mod pinning;
 pub(crate) mod probe;
 mod read_ahead;
 pub(crate) mod runtime;
 pub(crate) mod segment;
 mod socket;
 pub(crate) mod spin;
+mod spreading;
 mod syncer;
 mod uncached;
+mod waiting;
 mod wakeups;
 
+use adaptation::Gauge;
 use balance::Balancer;
 use clock::HostClock;
 use connecting::Connecting;
@@ -41,9 +47,9 @@ use contention::Contention;
 use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
-use futures_lite::future::or;
 use kevy_node::host::{
-    Clock, Event, FitClients, Mesh, Patience, ProxySync, Received, Sent, Slot, Storage, Transport,
+    Clock, Event, FitClients, Load, Mesh, Patience, ProxySync, Received, Sent, Slot, Spread,
+    Storage, Transport,
 };
 use kevy_node::log::DiskOperation;
 use kevy_node::message::Message;
@@ -53,7 +59,8 @@ use listener::Listener;
 use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
-use network::{Arrival, ConnectionCount, Network};
+use network::{ConnectionCount, Incoming, Network};
+use pinning::Pinning;
 use runtime::Runtime;
 use rustix::process::{Resource, getrlimit};
 use segment::OpenSegment;
@@ -67,14 +74,6 @@ use wakeups::Wakeups;
 
 /// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
-/// How often a busy shard drives glommio's rings at most: each time costs system calls.
-const DISK_INTERVAL: Duration = Duration::from_micros(200);
-/// Which part of a long turn's time a shard then waits for an operation on a file.
-const DISK_SHARE: u32 = 16;
-/// How long it waits for that at most.
-const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
-/// How often the mesh is looked at for each look at the poller, which is a system call.
-const MESH_LOOKS_PER_SPIN: u32 = 8;
 
 /// What a shard's host is made of before it is on its executor. It can go to another thread; the host cannot.
 pub(crate) struct HostParts {
@@ -86,8 +85,14 @@ pub(crate) struct HostParts {
     pub(crate) listeners: Vec<Listener>,
     /// The connections of the process's clients.
     pub(crate) count: ConnectionCount,
-    /// Set if it is one of several shards that accept.
-    pub(crate) balancer: Option<Balancer<Arrival>>,
+    /// Set if it is a shard that accepts.
+    pub(crate) balancer: Option<Balancer<Incoming>>,
+    /// Where the shard publishes its load.
+    pub(crate) gauge: Gauge,
+    /// The core to which the shard is pinned while nobody else wants it.
+    pub(crate) core: Option<usize>,
+    /// How many cores the process may use.
+    pub(crate) cores: usize,
     /// After how much silence a connection that the shard asks for is probed, in seconds; 0: never.
     pub(crate) tcp_keepalive: u32,
     /// The shard's end of the mesh.
@@ -122,10 +127,15 @@ pub(crate) struct GlommioHost {
     /// What was learned of waiting for other shards' answers.
     answer_spin: Spin,
     contention: Contention,
+    pinning: Pinning,
+    cores: usize,
+    gauge: Gauge,
+    /// What the shard was last told.
+    spread: Option<Spread>,
     /// None with fewer cores than shards: they would wait for each other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
-    turn_began: Instant,
+    turn_began: kevy_proto::time::Instant,
     disk_driven: Instant,
 }
 
@@ -167,168 +177,16 @@ impl GlommioHost {
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
+            // Threads that have started by now stay free to run on any core.
+            pinning: Pinning::new(parts.core),
+            gauge: parts.gauge,
+            cores: parts.cores,
+            spread: None,
             moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
-            turn_began: Instant::now(),
+            turn_began: parts.clock.monotonic(),
             disk_driven: Instant::now(),
         })
-    }
-
-    /// Collects what there is, waiting for the poller at most `timeout`; whether there is something to do.
-    fn collect(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
-        self.network.collect(timeout, events)?;
-        self.poll_ended(events);
-        if !self.has_reported_stop && self.mesh.doorbell().stop_requested() {
-            self.has_reported_stop = true;
-            events.push(Event::ShutdownRequested);
-        }
-        if self.mesh.doorbell().take_signal() {
-            events.push(Event::ShutdownRequested);
-        }
-        Ok(!events.is_empty() || self.mesh.has_messages())
-    }
-
-    /// Advances operations on files, which a shard that never sleeps would starve.
-    async fn drive_disk(&mut self) {
-        let begin = Instant::now();
-        if begin - self.disk_driven < DISK_INTERVAL {
-            return;
-        }
-        self.wakeups.arm();
-        executor::give_way().await;
-        // An operation is several round trips through the ring. After a long turn they get a share of the time, not a turn each.
-        let share = ((begin - self.turn_began) / DISK_SHARE).min(LONGEST_DISK_WAIT);
-        if share >= DISK_INTERVAL
-            && self.outstanding.any()
-            && let Some(disk) = &self.disk
-        {
-            or(disk.next_end(), glommio::timer::sleep(share)).await;
-        }
-        self.disk_driven = Instant::now();
-    }
-
-    async fn wait_for_events(
-        &mut self,
-        patience: Patience,
-        events: &mut Vec<Event>,
-    ) -> io::Result<()> {
-        if self.collect(Duration::ZERO, events)? || patience.none || self.pause(patience, events)? {
-            return Ok(());
-        }
-        let begin = Instant::now();
-        let (found, spun) = self.spin(patience, events)?;
-        if found {
-            return Ok(());
-        }
-        loop {
-            let left = patience.deadline - self.clock.monotonic();
-            if left.is_zero() || self.park(left, events).await? {
-                break;
-            }
-        }
-        let waited = begin.elapsed();
-        self.spin_for(patience).slept(spun, waited);
-        Ok(())
-    }
-
-    fn awaits_disk(&self) -> bool {
-        self.outstanding.any()
-            || self.disk_thread.as_ref().is_some_and(DiskThread::is_busy)
-            || self.syncer.as_ref().is_some_and(Syncer::is_busy)
-    }
-
-    fn spin_for(&mut self, patience: Patience) -> &mut Spin {
-        if patience.expects_messages {
-            &mut self.answer_spin
-        } else {
-            &mut self.client_spin
-        }
-    }
-
-    /// Polls for as long as that has been paying lately; whether there is something to do now, and how long it took.
-    fn spin(
-        &mut self,
-        patience: Patience,
-        events: &mut Vec<Event>,
-    ) -> io::Result<(bool, Duration)> {
-        let begin = self.clock.monotonic();
-        let budget = self.spin_for(patience).begin();
-        // glommio's operations end only by giving way to it, and a sync may need this core.
-        if self.awaits_disk() {
-            return Ok((false, Duration::ZERO));
-        }
-        if budget.is_zero() || self.contention.is_contended(begin.nanos) {
-            return Ok((false, Duration::ZERO));
-        }
-        let mut now = begin;
-        while now - begin < budget {
-            if self.mesh_speaks() || self.collect(Duration::ZERO, events)? {
-                self.spin_for(patience).found();
-                return Ok((true, now - begin));
-            }
-            now = self.clock.monotonic();
-        }
-        Ok((false, now - begin))
-    }
-
-    /// Lets requests gather if that has been paying lately; whether there is something to do now.
-    fn pause(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<bool> {
-        let is_awaited = patience.expects_messages || self.awaits_disk();
-        let Some(moderation) = &mut self.moderation else {
-            return Ok(false);
-        };
-        let now = self.clock.monotonic();
-        let is_awaited = is_awaited || patience.deadline <= now;
-        if is_awaited || !self.contention.is_contended(now.nanos) || !moderation.begin() {
-            return Ok(false);
-        }
-        std::thread::sleep(moderation::PAUSE);
-        self.network.collect(Duration::ZERO, events)?;
-        moderation.gathered(events.len());
-        Ok(!events.is_empty())
-    }
-
-    fn mesh_speaks(&self) -> bool {
-        (0..MESH_LOOKS_PER_SPIN).any(|_| {
-            std::hint::spin_loop();
-            self.mesh.has_messages()
-        })
-    }
-
-    /// Sleeps once, until something happens or `timeout` is over; whether there is something to do.
-    async fn park(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
-        let timeout = timeout.min(LONGEST_PARK);
-        self.mesh.doorbell().flag().announce();
-        let woken = if self.mesh.has_messages() {
-            Ok(true)
-        } else if self.outstanding.any() {
-            self.park_in_glommio(timeout, events).await
-        } else {
-            self.collect(timeout, events)
-        };
-        self.mesh.doorbell().flag().withdraw();
-        woken
-    }
-
-    async fn park_in_glommio(
-        &mut self,
-        timeout: Duration,
-        events: &mut Vec<Event>,
-    ) -> io::Result<bool> {
-        self.wakeups.arm();
-        let readiness = self.network.readiness();
-        let sleep = async {
-            match readiness {
-                Ok(readiness) => executor::sleep_until_readable(readiness, timeout).await,
-                // No descriptor is left to await the poller with, so it is polled.
-                Err(_) => glommio::timer::sleep(timeout.min(DISK_INTERVAL)).await,
-            }
-        };
-        match &self.disk {
-            Some(disk) => or(disk.ended(), sleep).await,
-            None => sleep.await,
-        }
-        self.collect(Duration::ZERO, events)
     }
 }
 
@@ -343,9 +201,7 @@ impl Transport for GlommioHost {
         if self.outstanding.any() {
             self.drive_disk().await;
         }
-        let waited = self.wait_for_events(patience, events).await;
-        self.turn_began = Instant::now();
-        waited
+        self.wait_for_events(patience, events).await
     }
 
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
@@ -380,6 +236,14 @@ impl Transport for GlommioHost {
 
     fn connect(&mut self, number: u64, address: &str) {
         self.network.connect(number, address);
+    }
+
+    fn balance(&mut self, load: Load, leaving: &mut Vec<Slot>) -> Option<Spread> {
+        self.follow_controller(load, leaving)
+    }
+
+    fn move_connection(&mut self, slot: Slot) -> Option<(ShardId, Slot)> {
+        self.network.move_connection(slot)
     }
 
     fn client_fitter(&self) -> Option<FitClients> {

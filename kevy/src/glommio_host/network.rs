@@ -6,8 +6,9 @@
 //! its stream together, listeners that stopped at a limit.
 
 mod accepting;
+mod moving;
 
-use super::balance::{Assigned, Balancer};
+use super::balance::{Assigned, Balancer, Slots};
 use super::connecting::{Connecting, Made};
 pub(crate) use super::count::ConnectionCount;
 use super::count::Counted;
@@ -18,6 +19,8 @@ use super::socket::{end_stream, retry};
 use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
+pub(crate) use moving::Incoming;
+use moving::{Destination, Traffic};
 use rustix::fd::{AsFd, AsRawFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg};
@@ -52,7 +55,10 @@ struct Connection {
     ahead: Option<Ahead>,
     /// None if it is no client's.
     _counted: Option<Counted>,
-    _assigned: Option<Assigned>,
+    /// None if it cannot move.
+    assigned: Option<Assigned>,
+    traffic: Traffic,
+    destination: Option<Destination>,
 }
 
 impl Connection {
@@ -70,7 +76,9 @@ impl Connection {
             is_brief: false,
             ahead: None,
             _counted: counted,
-            _assigned: assigned,
+            assigned,
+            traffic: Traffic::default(),
+            destination: None,
         }
     }
 
@@ -96,13 +104,19 @@ pub(crate) struct Network {
     /// The operator was told that accepting fails.
     has_accept_fault: bool,
     connections: Vec<Option<Connection>>,
-    free: Vec<Slot>,
+    free: Slots,
     /// Closed in this turn: free in the next.
     closed: Vec<Slot>,
     /// Read short although the stream has ended.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
-    balancer: Option<Balancer<Arrival>>,
+    balancer: Option<Balancer<Incoming>>,
+    /// What happened while no events were collected.
+    unreported: Vec<Event>,
+    /// Connections that are to move, until the shard is told.
+    leaving: Vec<Slot>,
+    /// The number of the period to which traffic is added.
+    period: u32,
     connecting: Connecting,
     reserve: Reserve,
     read_ahead: ReadAhead,
@@ -116,7 +130,7 @@ impl Network {
     pub(crate) fn new(
         poll: Poll,
         listeners: Vec<Listener>,
-        (count, balancer): (ConnectionCount, Option<Balancer<Arrival>>),
+        (count, balancer): (ConnectionCount, Option<Balancer<Incoming>>),
         connecting: Connecting,
         shards: usize,
     ) -> io::Result<Self> {
@@ -138,11 +152,14 @@ impl Network {
             accept_again_at: None,
             has_accept_fault: false,
             connections: Vec::new(),
-            free: Vec::new(),
+            free: (balancer.as_ref()).map_or_else(Slots::default, |of| of.slots(of.own()).clone()),
             closed: Vec::new(),
             unread_ends: Vec::new(),
             count,
             balancer,
+            unreported: Vec::new(),
+            leaving: Vec::new(),
+            period: 0,
             connecting,
             reserve: Reserve::new(shards, has_peers),
             read_ahead: ReadAhead::default(),
@@ -151,7 +168,9 @@ impl Network {
 
     /// Begins a turn: the slots closed in the last one can be used again.
     pub(crate) fn begin_turn(&mut self) {
-        self.free.append(&mut self.closed);
+        if !self.closed.is_empty() {
+            self.free.give_back(self.closed.drain(..));
+        }
     }
 
     /// Collects what has happened, waiting for at most `timeout` if nothing has.
@@ -159,6 +178,9 @@ impl Network {
     /// # Errors
     /// As `epoll_wait(2)`, except for interruptions.
     pub(crate) fn collect(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<()> {
+        if !self.unreported.is_empty() {
+            events.append(&mut self.unreported);
+        }
         self.report_unread_ends(events);
         self.resume_accepting(events);
         self.report_failed_connects(events);
@@ -173,9 +195,7 @@ impl Network {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
-        for (arrival, assigned) in self.balancer.as_ref().map_or(Vec::new(), Balancer::take) {
-            self.register(arrival, Some(assigned), events);
-        }
+        self.take_incoming(events);
         Ok(())
     }
 
@@ -189,6 +209,7 @@ impl Network {
 
     /// As [`Transport::receive_bytes`](kevy_node::host::Transport::receive_bytes).
     pub(crate) fn receive(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
+        self.expect(slot);
         let Some(Some(connection)) = self.connections.get_mut(slot.index()) else {
             return Received::Closed;
         };
@@ -200,6 +221,7 @@ impl Network {
         match received {
             Ok(0) => Received::Closed,
             Ok(count) => {
+                connection.traffic.add(self.period, count);
                 connection.is_brief = count < AHEAD_BYTES.min(room);
                 if count < room && connection.has_ended {
                     self.unread_ends.push(slot);
@@ -239,6 +261,7 @@ impl Network {
         length: usize,
         send: impl Fn(&OwnedFd) -> Result<usize, Errno>,
     ) -> Sent {
+        self.expect(slot);
         let Some(connection) = self
             .connections
             .get_mut(slot.index())
@@ -251,6 +274,7 @@ impl Network {
             Err(Errno::WOULDBLOCK) => 0,
             Err(_) => return Sent::Closed,
         };
+        connection.traffic.add(self.period, count);
         if count < length && !connection.is_blocked {
             connection.is_blocked = true;
             if connection.is_unix && reregister(&self.poll, slot, connection).is_err() {
@@ -262,6 +286,7 @@ impl Network {
 
     /// As [`Transport::close`](kevy_node::host::Transport::close).
     pub(crate) fn close(&mut self, slot: Slot) {
+        self.expect(slot);
         let connection = self
             .connections
             .get_mut(slot.index())
@@ -294,7 +319,7 @@ impl Network {
             let reason = "too many connections are being made";
             return self.connecting.refuse(number, reason);
         }
-        let slot = self.free_slot();
+        let slot = self.free.take();
         let registry = self.poll.registry();
         self.connecting.begin(number, address, slot, registry);
     }
@@ -380,30 +405,47 @@ impl Network {
         }
     }
 
-    fn free_slot(&mut self) -> Slot {
-        self.free.pop().unwrap_or_else(|| {
-            self.connections.push(None);
-            Slot(self.connections.len() as u32 - 1)
-        })
+    /// A session that has moved here may use its connection before the next look at the poller has taken that in.
+    #[inline]
+    fn expect(&mut self, slot: Slot) {
+        if connection_at(&self.connections, slot).is_none() {
+            let mut events = std::mem::take(&mut self.unreported);
+            self.take_incoming(&mut events);
+            self.unreported = events;
+        }
     }
 
     fn register(&mut self, arrival: Arrival, assigned: Option<Assigned>, events: &mut Vec<Event>) {
         let is_unix = arrival.peer.door == Door::Unix;
         let connection = Connection::new(arrival.socket, is_unix, arrival.counted, assigned);
-        let slot = self.free_slot();
+        let (slot, peer) = (self.free.take(), arrival.peer);
+        if self.insert(slot, connection) {
+            events.push(Event::Connected { slot, peer });
+        } else {
+            self.free.give_back([slot]);
+        }
+    }
+
+    /// Adds a connection to the poller and the table. False if the poller refuses it, which closes it.
+    fn insert(&mut self, slot: Slot, connection: Connection) -> bool {
         let registered = self.poll.registry().register(
             &mut SourceFd(&connection.socket.as_raw_fd()),
             Token(slot.index()),
             connection.interest(),
         );
-        if let Err(error) = registered {
+        if let Err(error) = &registered {
             tracing::warn!("Registering a connection: {error}");
-            self.free.push(slot);
-            return;
+        } else {
+            self.put(slot, connection);
+        }
+        registered.is_ok()
+    }
+
+    fn put(&mut self, slot: Slot, connection: Connection) {
+        if self.connections.len() <= slot.index() {
+            self.connections.resize_with(slot.index() + 1, || None);
         }
         self.connections[slot.index()] = Some(connection);
-        let peer = arrival.peer;
-        events.push(Event::Connected { slot, peer });
     }
 
     /// A connection that the shard asked for; the poller knows it already.
@@ -412,11 +454,10 @@ impl Network {
         if kevy_node::scopes::is_of_forwarding(made.number)
             && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(Door::Main)
         {
-            self.free.push(slot);
+            self.free.give_back([slot]);
             return self.connecting.refuse(made.number, "too many open files");
         }
-        self.connections[slot.index()] =
-            Some(Connection::new(made.socket.into(), false, None, None));
+        self.put(slot, Connection::new(made.socket.into(), false, None, None));
         let peer = Peer {
             door: Door::Upstream(made.number),
             address: made.peer.to_string(),

@@ -3,7 +3,6 @@
 use super::probe;
 use futures_lite::future::block_on;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
-use rustix::thread::{CpuSet, sched_setaffinity};
 use std::io;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -38,40 +37,26 @@ impl Runtime {
         }
     }
 
-    /// Starts a thread for `shard`, on one core if it is given.
+    /// Starts a thread for `shard`. The shard's host pins it, once the threads that help it have started.
     pub(crate) fn spawn<F: Future<Output = io::Result<()>> + 'static>(
         self,
         name: &str,
-        core: Option<usize>,
         shard: impl FnOnce() -> F + Send + 'static,
     ) -> io::Result<Running> {
         match self {
-            Self::Glommio => {
-                LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
-                    .name(name)
-                    .io_memory(IO_MEMORY_BYTES)
-                    .preempt_timer(PREEMPT_AFTER)
-                    .spawn(shard)
-                    .map(Running::Executor)
-                    .map_err(|error| io::Error::other(error.to_string()))
-            }
+            Self::Glommio => LocalExecutorBuilder::new(Placement::Unbound)
+                .name(name)
+                .io_memory(IO_MEMORY_BYTES)
+                .preempt_timer(PREEMPT_AFTER)
+                .spawn(shard)
+                .map(Running::Executor)
+                .map_err(|error| io::Error::other(error.to_string())),
             Self::Threads => std::thread::Builder::new()
                 .name(name.into())
-                .spawn(move || {
-                    if let Some(Err(error)) = core.map(pin) {
-                        tracing::warn!("A shard is not pinned to its core: {error}");
-                    }
-                    block_on(shard())
-                })
+                .spawn(move || block_on(shard()))
                 .map(Running::Thread),
         }
     }
-}
-
-fn pin(core: usize) -> io::Result<()> {
-    let mut cores = CpuSet::new();
-    cores.set(core);
-    Ok(sched_setaffinity(None, &cores)?)
 }
 
 impl Running {

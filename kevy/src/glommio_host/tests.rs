@@ -26,11 +26,16 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
         .map(|poll| Doorbell::new(Waker::new(poll.registry(), DOORBELL).unwrap()))
         .collect();
     let count = ConnectionCount::default();
+    let ends = mesh(&doorbells);
+    let (gauges, _) = adaptation::start(ends.iter().map(MeshPort::bell), 1, (&[], 1)).unwrap();
     let parts = polls
         .into_iter()
         .zip(listeners)
-        .zip(mesh(&doorbells))
-        .map(|((poll, listeners), mesh)| HostParts {
+        .zip(ends.into_iter().zip(gauges))
+        .map(|((poll, listeners), (mesh, gauge))| HostParts {
+            gauge,
+            core: None,
+            cores: 1,
             runtime: Runtime::Glommio,
             directory: None,
             segment: Arc::default(),

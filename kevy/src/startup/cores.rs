@@ -1,70 +1,96 @@
 //! Which core each shard runs on.
 
-use kevy_node::settings::Settings;
+use kevy_node::settings::{Settings, Startup};
 use rustix::thread::{CpuSet, sched_getaffinity};
-use std::path::Path;
-
-/// Where glommio looks up what cores there are.
-const ONLINE_CORES: &str = "/sys/devices/system/cpu/online";
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Where shards run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Plan {
-    /// For each shard its core; `None`: none has one.
-    cores: Option<Vec<usize>>,
-    /// Whether there are enough cores for shards to poll.
-    may_spin: bool,
+    usable: Vec<usize>,
+    /// Less than the usable cores where a container has a quota.
+    parallelism: usize,
+    shards: usize,
+    /// The cores of the first shards. The others have none.
+    cores: Vec<(usize, Claim)>,
 }
 
+/// Tells other servers on the machine that a core is taken: an abstract Unix socket, whose name is free again when the process
+/// ends. `None` where such sockets are denied.
+type Claim = Option<UnixDatagram>;
+
 impl Plan {
-    /// Gives each shard a core of its own among those this process may use, if there are enough.
-    pub(crate) fn new(settings: &Settings) -> Self {
-        let usable = if Path::new(ONLINE_CORES).exists() {
-            usable_cores()
-        } else {
-            Vec::new()
-        };
-        // Less than the cores where a container has a quota.
+    /// Gives each shard a core that no other server has, among those this process may use.
+    pub(crate) fn new(settings: &Settings, startup: &Startup) -> Self {
         let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::among(
-            &usable,
-            parallelism,
-            usize::from(settings.server.threads),
-            offset(settings),
-        )
+        let mut plan = Self::unpinned(usable_cores(), parallelism, settings.server.threads.into());
+        if !startup.pin_shards {
+            return plan;
+        }
+        if !plan.pin(offset(settings), "kevy-core") {
+            tracing::info!(
+                "Shards are not pinned: there are more of them than usable cores, or a CPU quota"
+            );
+        } else if plan.cores.len() < plan.shards {
+            tracing::info!(
+                "{} of {} shards are not pinned: other kevy servers have taken the cores",
+                plan.shards - plan.cores.len(),
+                plan.shards
+            );
+        }
+        plan
     }
 
-    fn among(usable: &[usize], parallelism: usize, shards: usize, offset: usize) -> Self {
-        let chosen = || {
-            (0..shards)
-                .map(|shard| usable[(offset + shard) % usable.len()])
-                .collect()
-        };
+    fn unpinned(usable: Vec<usize>, parallelism: usize, shards: usize) -> Self {
         Self {
-            // Under a quota many containers share the cores, and all would choose the same.
-            cores: (shards <= usable.len() && parallelism >= usable.len()).then(chosen),
-            may_spin: shards <= parallelism,
+            usable,
+            parallelism,
+            shards,
+            cores: Vec::new(),
         }
+    }
+
+    /// Claims free cores under names that begin with `prefix`. False if the shards would have to share cores anyway.
+    fn pin(&mut self, offset: usize, prefix: &str) -> bool {
+        let count = self.usable.len();
+        // Under a quota many containers share the cores, and they do not see each other's claims.
+        if self.shards > count || self.parallelism < count {
+            return false;
+        }
+        let cores = (offset..offset + count).map(|at| self.usable[at % count]);
+        let claimed = cores.filter_map(|core| Some((core, claim(&format!("{prefix}-{core}"))?)));
+        self.cores = claimed.take(self.shards).collect();
+        true
     }
 
     /// The core of `shard`, if it has one.
     pub(crate) fn core(&self, shard: usize) -> Option<usize> {
-        self.cores.as_ref().map(|cores| cores[shard])
+        self.cores.get(shard).map(|(core, _)| *core)
     }
 
-    /// Whether each shard has a core of its own.
-    pub(crate) fn is_pinned(&self) -> bool {
-        self.cores.is_some()
+    /// The cores that the process may use, and how many of them at once.
+    pub(crate) fn capacity(&self) -> (&[usize], usize) {
+        (&self.usable, self.parallelism)
     }
 
     /// Whether there are enough cores for shards to poll.
     pub(crate) fn may_spin(&self) -> bool {
-        self.may_spin
+        self.shards <= self.parallelism
     }
 }
 
-/// Where the choice of cores begins, so that servers on one machine use different ones. Members in containers have the same
-/// port, so they go by their places in `peers`.
+/// `None` if another process has the name.
+fn claim(name: &str) -> Option<Claim> {
+    match SocketAddr::from_abstract_name(name).and_then(|name| UnixDatagram::bind_addr(&name)) {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
+        bound => Some(bound.ok()),
+    }
+}
+
+/// Where the choice of cores begins, so that servers in different containers, which do not see each other's claims, use different
+/// ones. Members in containers have the same port, so they go by their places in `peers`.
 fn offset(settings: &Settings) -> usize {
     match settings.membership() {
         Ok(Some(table)) => {
@@ -76,7 +102,7 @@ fn offset(settings: &Settings) -> usize {
 }
 
 /// The cores that the affinity of this process allows.
-fn usable_cores() -> Vec<usize> {
+pub(crate) fn usable_cores() -> Vec<usize> {
     let Ok(allowed) = sched_getaffinity(None) else {
         return Vec::new();
     };
@@ -89,17 +115,47 @@ fn usable_cores() -> Vec<usize> {
 mod tests {
     use super::*;
 
+    /// The plan of a server on the machine that `name` stands for.
+    fn plan(
+        name: &str,
+        (usable, parallelism): (&[usize], usize),
+        shards: usize,
+        offset: usize,
+    ) -> Plan {
+        let mut plan = Plan::unpinned(usable.to_vec(), parallelism, shards);
+        plan.pin(offset, &format!("kevy-test-{}-{name}", std::process::id()));
+        plan
+    }
+
+    fn cores(plan: &Plan) -> Vec<usize> {
+        (0..plan.shards)
+            .filter_map(|shard| plan.core(shard))
+            .collect()
+    }
+
     #[test]
     fn each_shard_has_a_core_of_its_own_if_there_are_enough() {
-        let plan = Plan::among(&[2, 3, 6], 3, 3, 1);
-        assert_eq!(plan.cores, Some(vec![3, 6, 2]));
-        assert!(plan.may_spin());
-        let crowded = Plan::among(&[2, 3, 6], 3, 4, 0);
-        assert!(!crowded.is_pinned() && !crowded.may_spin());
+        let roomy = plan("roomy", (&[2, 3, 6], 3), 3, 1);
+        assert_eq!(cores(&roomy), [3, 6, 2]);
+        assert!(roomy.may_spin());
+        let crowded = plan("crowded", (&[2, 3, 6], 3), 4, 0);
+        assert!(cores(&crowded).is_empty() && !crowded.may_spin());
         assert!(
-            !Plan::among(&[0, 1], 1, 2, 0).may_spin(),
+            !plan("small", (&[0, 1], 1), 2, 0).may_spin(),
             "a quota of one core"
         );
+    }
+
+    #[test]
+    fn servers_on_one_machine_never_share_a_core() {
+        let start = |offset| plan("shared", (&[0, 1, 2, 3, 4], 5), 2, offset);
+        let (first, second, third) = (start(0), start(1), start(0));
+        assert_eq!(
+            [&first, &second, &third].map(cores),
+            [&[0, 1][..], &[2, 3], &[4]]
+        );
+        drop(second);
+        assert_eq!(cores(&start(0)), [2, 3]);
     }
 
     #[test]
@@ -107,20 +163,24 @@ mod tests {
         let mut settings = Settings::default();
         settings.server.threads = 2;
         settings.cluster.peers = Some("a@a:6204:6004,b@b:6204:6004,c@c:6204:6004".into());
-        let mut cores = Vec::new();
+        let mut all = Vec::new();
         for name in ["a", "b", "c"] {
             settings.cluster.node_id = Some(name.into());
-            let plan = Plan::among(&[0, 1, 2, 3, 4, 5], 6, 2, offset(&settings));
-            cores.extend([plan.core(0), plan.core(1)].into_iter().flatten());
+            all.extend(cores(&plan(
+                name,
+                (&[0, 1, 2, 3, 4, 5], 6),
+                2,
+                offset(&settings),
+            )));
         }
-        cores.sort_unstable();
-        assert_eq!(cores, [0, 1, 2, 3, 4, 5]);
+        all.sort_unstable();
+        assert_eq!(all, [0, 1, 2, 3, 4, 5]);
     }
 
     #[test]
     fn under_a_quota_no_shard_is_pinned() {
-        let plan = Plan::among(&[0, 1, 2, 3], 2, 2, 0);
-        assert!(!plan.is_pinned() && plan.may_spin());
+        let plan = plan("quota", (&[0, 1, 2, 3], 2), 2, 0);
+        assert!(cores(&plan).is_empty() && plan.may_spin());
     }
 
     #[test]

@@ -60,7 +60,11 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
     let mut lines = table(heading, rows.collect(), (width, optional));
     lines.extend(unwritten_scopes(samples).map(|text| line(&text, Style::Trouble)));
     if let Some(sample) = samples.get(shown) {
-        let title = format!("Shards of {}", sample.label());
+        let title = format!(
+            "Shards of {}{}",
+            sample.label(),
+            spread(sample).unwrap_or_default()
+        );
         lines.extend(["", &title].map(|text| line(text, Style::Plain)));
         let heading = "SHARD,<LOAD,OPS/S,CROSS,CLIENTS,KEYS,MEMORY,SYNC LAG";
         match shard_rows(sample) {
@@ -73,6 +77,21 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
         }
     }
     lines
+}
+
+/// Says how many shards are active, and why. Older servers do not tell.
+fn spread(sample: &Sample) -> Option<String> {
+    let info = sample.info.as_ref().ok()?;
+    let why = match info.text("active_shards_reason")? {
+        "light_load" => "the load needs no more",
+        "heavy_load" => "the load needs them",
+        "cores_busy" => "no further core is free",
+        "no_gain" => "more were slower",
+        "fixed" => "adaptive-shards is off",
+        "forwarding" => "forwarding keeps clients in place",
+        other => other,
+    };
+    Some(format!(": {} active, {why}", info.text("active_shards")?))
 }
 
 /// Says how many scopes none of the servers that answer accepts writes for. An embedded store cannot be asked.
@@ -253,7 +272,7 @@ mod tests {
     #[test]
     fn rates_come_from_two_samples_and_the_primary_is_shown() {
         let now = "election_role:primary\nmembers_epoch:3\ntotal_commands_processed:5000\nconnected_clients:2\n\
-                   used_memory:3145728\ndb0:keys=7\ndb3:keys=1\n\
+                   used_memory:3145728\nactive_shards:1\nactive_shards_reason:cores_busy\ndb0:keys=7\ndb3:keys=1\n\
                    shard0:busy_usec=1600000,commands=4100,cross_shard=1000,clients=2,keys=8,dataset_bytes=900,sync_lag_ms=40";
         let before =
             "total_commands_processed:1000\nshard0:busy_usec=600000,commands=100,cross_shard=0";
@@ -272,7 +291,7 @@ mod tests {
                 "a     a:1      -            -    -      -        -     -       -  no?[2J",
                 "b     b:1      primary      3    -   2.0k        2     8    3.0M  ok",
                 "",
-                "Shards of b",
+                "Shards of b: 1 active, no further core is free",
                 "SHARD  LOAD               OPS/S  CROSS  CLIENTS  KEYS  MEMORY  SYNC LAG",
                 "    0  [#####     ]  50%   2.0k    25%        2     8    900B     40 ms",
             ]

@@ -5,7 +5,7 @@ use kevy_tests::server::{Server, Spec};
 
 /// Shard 1 accepts no connections, so commands on its keys are dispatched to it.
 fn limited() -> Server {
-    let server = Spec::threads(2)
+    let server = Spec::spread(2)
         .accept_shards(1)
         .ulimit("-v 4000000")
         .start();

@@ -15,7 +15,7 @@ fn a_rewritten_configuration_is_read_again() {
     let path = directory.path().join("kevy.toml");
     let before = "# mine\n[server]\nhz = 20 # often\n";
     std::fs::write(&path, before).expect("the test's directory is writable");
-    let spec = Spec::threads(2).arg("--config").arg(&path);
+    let spec = Spec::spread(2).arg("--config").arg(&path);
     let server = spec.start_in(directory);
     let mut client = server.connect();
     assert_eq!(
@@ -62,7 +62,7 @@ fn without_a_configuration_file_nothing_is_rewritten() {
 
 #[test]
 fn slow_requests_are_logged_with_their_clients() {
-    let server = Spec::threads(2).start();
+    let server = Spec::spread(2).start();
     let mut client = server.connect();
     assert_eq!(
         client.run("CONFIG SET slowlog-log-slower-than 0"),
@@ -120,7 +120,7 @@ fn what_takes_long_is_a_latency_event() {
 
 #[test]
 fn durations_are_counted() {
-    let server = Spec::threads(2).start();
+    let server = Spec::spread(2).start();
     let mut client = server.connect();
     for _ in 0..100 {
         client.run("SET key value");
@@ -139,7 +139,7 @@ fn durations_are_counted() {
 
 #[test]
 fn client_kill_with_maxage_spares_younger_clients() {
-    let server = Spec::threads(2).start();
+    let server = Spec::spread(2).start();
     let (mut client, mut old) = (server.connect(), server.connect());
     assert_eq!(old.run("CLIENT CAPA redirect other"), Reply::ok());
     let id = old.run("CLIENT ID").integer();
@@ -171,7 +171,7 @@ fn a_rewrite_keeps_the_thread_count_of_a_flag() -> std::io::Result<()> {
         let directory = TempDir::new()?;
         let path = directory.path().join(name);
         std::fs::write(&path, text)?;
-        let server = Spec::threads(threads)
+        let server = Spec::spread(threads)
             .arg("--config")
             .arg(&path)
             .start_in(directory);

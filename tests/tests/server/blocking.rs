@@ -10,7 +10,7 @@ use crate::server::info;
 /// Runs a test with one shard and with four.
 fn on_shards(test: impl Fn(&Server)) {
     for shards in [1, 4] {
-        test(&Spec::threads(shards).start());
+        test(&Spec::spread(shards).start());
     }
 }
 

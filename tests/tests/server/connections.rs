@@ -31,8 +31,8 @@ fn every_connection_is_served_however_many_shards_accept() {
     for spec in [
         Spec::threads(4),
         Spec::threads(4).accept_shards(1),
-        Spec::threads(4).accept_shards(2),
-        Spec::threads(4).accept_shards(4),
+        Spec::spread(4).accept_shards(2),
+        Spec::spread(4).accept_shards(4),
         Spec::threads(1).accept_shards(1),
     ] {
         every_connection_is_served(&spec.start(), 4);
@@ -58,7 +58,7 @@ fn shard_ports_are_reached_when_their_shards_do_not_accept() {
 fn clients_are_spread_evenly_over_the_shards_that_accept() {
     let directory = tempfile::TempDir::new().expect("a temporary directory");
     let path = directory.path().join("kevy.sock");
-    let spec = Spec::threads(6).accept_shards(4);
+    let spec = Spec::spread(6).accept_shards(4);
     let server = spec.arg("--unixsocket").arg(&path).start();
     let (mut open, mut by_shard) = (Vec::new(), [0; 6]);
     for number in 0..40 {
@@ -129,7 +129,7 @@ fn clients_above_the_limit_are_told_so() {
 
 #[test]
 fn clients_gone_in_the_middle_leave_nothing_behind() {
-    let server = Spec::threads(4).accept_shards(2).start();
+    let server = Spec::spread(4).accept_shards(2).start();
     let mut watcher = server.connect();
     let keys = key_on_each_shard("k", 4);
     let mut pipeline: Vec<u8> = Vec::new();

@@ -46,7 +46,7 @@ fn unused_keys_of_one_shard_go_for_writes_to_another() {
         "allkeys-tinylfu",
         "volatile-ttl",
     ] {
-        let server = Spec::threads(2).start();
+        let server = Spec::spread(2).start();
         let (mut client, tags) = (server.connect(), key_on_each_shard("t", 2));
         let [unused, busy] = [0, 1].map(|shard| format!("{{{}}}", tags[shard]));
         run(
@@ -78,7 +78,7 @@ fn unused_keys_of_one_shard_go_for_writes_to_another() {
 
 #[test]
 fn random_eviction_takes_the_same_part_of_every_shard() {
-    let server = Spec::threads(4).start();
+    let server = Spec::spread(4).start();
     let (mut client, tags) = (server.connect(), key_on_each_shard("t", 4));
     let groups =
         [(0, 12_000), (1, 3000), (2, 3000)].map(|(at, keys)| (format!("{{{}}}", tags[at]), keys));
@@ -99,7 +99,7 @@ fn random_eviction_takes_the_same_part_of_every_shard() {
 
 #[test]
 fn a_new_key_of_any_type_has_the_first_count_and_a_second_write_adds_one() {
-    let server = Spec::threads(2).start();
+    let server = Spec::spread(2).start();
     let mut client = server.connect();
     run(
         &mut client,
@@ -140,7 +140,7 @@ fn access_data_survives_a_snapshot_and_a_dump() {
     ] {
         for has_log in [true, false] {
             let spec = |threads| {
-                let spec = Spec::threads(threads).arg("--maxmemory-policy").arg(policy);
+                let spec = Spec::spread(threads).arg("--maxmemory-policy").arg(policy);
                 let spec = spec.arg("--lfu-decay-time").arg("0");
                 if has_log { spec.durable() } else { spec }
             };
@@ -177,7 +177,7 @@ fn access_data_survives_a_snapshot_and_a_dump() {
 #[test]
 fn the_largest_clients_of_all_shards_go_above_maxmemory_clients() {
     const MIB: usize = 1 << 20;
-    let server = Spec::threads(3)
+    let server = Spec::spread(3)
         .arg("--maxmemory-clients")
         .arg("10mb")
         .start();

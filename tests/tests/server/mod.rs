@@ -1,5 +1,6 @@
 //! The server as its users meet it: starting and stopping, connections, the protocol, cluster answers.
 
+mod adaptation;
 mod administration;
 mod blocking;
 mod cluster;

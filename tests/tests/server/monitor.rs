@@ -23,7 +23,7 @@ fn shown(monitor: &mut Connection) -> String {
 #[test]
 fn a_monitor_sees_what_everybody_does() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let mut monitor = server.connect();
         assert_eq!(monitor.run("MONITOR"), Reply::ok());
         let mut client = server.connect();
@@ -64,7 +64,7 @@ fn a_monitor_sees_what_everybody_does() {
 #[test]
 fn a_pause_holds_writes_up_until_it_is_lifted() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let (mut client, mut writer) = (server.connect(), server.connect());
         assert_eq!(client.run("CLIENT PAUSE 100000 WRITE"), Reply::ok());
         assert_eq!(client.run("GET k"), Reply::Null);

@@ -111,7 +111,7 @@ fn subscriber(server: &Server, classes: &str) -> Connection {
 #[test]
 fn every_command_says_what_it_did_to_its_keys() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let mut subscriber = subscriber(&server, "KA");
         let mut client = server.connect();
         for (command, expected) in CONVERSATION {
@@ -131,7 +131,7 @@ fn every_command_says_what_it_did_to_its_keys() {
 #[test]
 fn channels_and_classes_are_those_that_were_asked_for() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let mut client = server.connect();
         let mut all = subscriber(&server, "KEAmn");
         client.run("SET k v");
@@ -159,7 +159,7 @@ fn channels_and_classes_are_those_that_were_asked_for() {
 #[test]
 fn expiry_and_eviction_are_told() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let mut client = server.connect();
         let mut subscriber = subscriber(&server, "Exe");
         client.run("SET k v PX 1");

@@ -33,7 +33,8 @@ fn a_long_string_is_sent_as_it_was_when_it_was_read() {
     for spec in [
         Spec::threads(1),
         Spec::threads(4),
-        Spec::threads(4).accept_shards(1),
+        Spec::spread(4),
+        Spec::spread(4).accept_shards(1),
     ] {
         let server = spec.clone().durable().start();
         let mut client = server.connect();

@@ -10,7 +10,7 @@ const PIPELINED: usize = 10_000;
 
 #[test]
 fn replies_of_a_pipeline_over_all_shards_keep_their_order() {
-    for spec in [Spec::threads(4), Spec::threads(4).accept_shards(1)] {
+    for spec in [Spec::threads(4), Spec::spread(4).accept_shards(1)] {
         let server = spec.start();
         let mut connection = server.connect();
         let mut sender = connection.try_clone().expect("a second handle");

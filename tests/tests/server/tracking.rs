@@ -27,7 +27,7 @@ fn keys(keys: &[&str]) -> Vec<String> {
 #[test]
 fn a_reader_hears_once_of_what_it_has_read() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let (mut reader, mut writer) = (resp3(&server), server.connect());
         assert_eq!(reader.run("CLIENT TRACKING ON"), Reply::ok());
         for key in ["a", "b", "c", "d"] {
@@ -62,7 +62,7 @@ fn a_reader_hears_once_of_what_it_has_read() {
 #[test]
 fn opting_in_and_out_is_about_the_next_request() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let (mut reader, mut writer) = (resp3(&server), server.connect());
         reader.run("CLIENT TRACKING ON OPTIN");
         reader.run("GET a");
@@ -85,7 +85,7 @@ fn opting_in_and_out_is_about_the_next_request() {
 #[test]
 fn listeners_hear_of_prefixes_and_not_of_themselves() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let (mut listener, mut writer) = (resp3(&server), server.connect());
         let on = "CLIENT TRACKING ON BCAST PREFIX user: PREFIX item: NOLOOP";
         assert_eq!(listener.run(on), Reply::ok());
@@ -109,7 +109,7 @@ fn listeners_hear_of_prefixes_and_not_of_themselves() {
 #[test]
 fn another_connection_hears_in_place_of_the_reader() {
     for threads in [1, 4] {
-        let server = Spec::threads(threads).start();
+        let server = Spec::spread(threads).start();
         let mut listener = server.connect();
         let Reply::Integer(id) = listener.run("CLIENT ID") else {
             panic!("no id");

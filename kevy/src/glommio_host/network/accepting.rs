@@ -97,14 +97,10 @@ impl Network {
             peer,
             counted,
         };
-        let may_move = matches!(door, Door::Main | Door::Unix) && !is_surplus;
-        match self.balancer.as_ref().filter(|_| may_move) {
-            None => self.register(arrival, None, events),
-            Some(balancer) => {
-                if let Some((arrival, assigned)) = balancer.place(arrival) {
-                    self.register(arrival, Some(assigned), events);
-                }
-            }
+        if matches!(door, Door::Main | Door::Unix) && !is_surplus {
+            self.place(arrival, events);
+        } else {
+            self.register(arrival, None, events);
         }
     }
 }

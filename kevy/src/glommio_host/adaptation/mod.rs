@@ -1,0 +1,238 @@
+//! Keeps as few shards active as the load needs (decision 0028).
+//!
+//! Each shard publishes its load through a [`Gauge`]. The [`controller`] thread samples the gauges, asks the [`policy`], and
+//! publishes the answer. Each shard then moves its own connections.
+
+mod controller;
+mod policy;
+
+use super::mesh::Bell;
+pub(crate) use controller::Controller;
+use crossbeam_utils::CachePadded;
+use kevy_node::host::Load;
+use kevy_proto::time::Instant;
+use policy::{Policy, Reason, Sample, ShardSample, Transfer};
+use std::io;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
+use std::time::Duration;
+
+/// After so much work a shard checks whether its load calls for the controller.
+const CALL_AFTER: Duration = Duration::from_millis(5);
+/// For so long a shard counts as loaded after a check has found it so.
+const LOADED_FOR: Duration = Duration::from_millis(200);
+/// A transfer's share is published in such parts.
+const SHARE_PARTS: f64 = 1024.0;
+
+/// What the shards and the controller tell each other.
+struct Shared {
+    /// The number of active shards in the upper half, and the [`Reason`] in the lower.
+    decision: CachePadded<AtomicU32>,
+    shards: Box<[CachePadded<Published>]>,
+    /// The settings have switched the adaptation off.
+    is_fixed: AtomicBool,
+    is_asleep: AtomicBool,
+    is_stopped: AtomicBool,
+    controller: OnceLock<Thread>,
+}
+
+struct Published {
+    /// The lowest bit says whether the shard works. If not, the others are the nanoseconds that it has worked. If so, they are
+    /// the nanoseconds that it has not, so that a reader sees the time of a long turn pass.
+    time: AtomicU64,
+    commands: AtomicU64,
+    has_clients: AtomicBool,
+    /// Until when, in nanoseconds, the shard counts as loaded.
+    loaded_until: AtomicU64,
+    /// The receiver of a transfer in the upper half, and its share in the lower; 0 if none is due.
+    transfer: AtomicU32,
+    bell: Bell,
+}
+
+/// One shard's end of the adaptation.
+pub(crate) struct Gauge {
+    shared: Arc<Shared>,
+    own: usize,
+    busy_nanos: u64,
+    working_since: Instant,
+    /// When the load was last checked, and `busy_nanos` then.
+    checked: (Instant, u64),
+    /// The commands as the shard last counted them, and without its resets.
+    commands: (u64, u64),
+    fixed_by: Option<&'static str>,
+}
+
+/// The gauges of the shards that these bells wake, and their controller if more than one shard can be active. The process may use
+/// `cores`, and `parallelism` of them at once.
+///
+/// # Errors
+/// As `pthread_create(3)`.
+pub(crate) fn start(
+    bells: impl Iterator<Item = Bell>,
+    accepting: usize,
+    (cores, parallelism): (&[usize], usize),
+) -> io::Result<(Vec<Gauge>, Option<Controller>)> {
+    let published = |bell| Published {
+        time: AtomicU64::new(0),
+        commands: AtomicU64::new(0),
+        has_clients: AtomicBool::new(false),
+        loaded_until: AtomicU64::new(0),
+        transfer: AtomicU32::new(0),
+        bell,
+    };
+    let shards: Box<[_]> = bells.map(published).map(CachePadded::new).collect();
+    let limit = shards.len().min(parallelism);
+    let reason = if limit == 1 && shards.len() > 1 {
+        Reason::CoresBusy
+    } else {
+        Reason::LightLoad
+    };
+    let shared = Arc::new(Shared {
+        decision: AtomicU32::new(1 << 16 | reason as u32).into(),
+        shards,
+        is_fixed: AtomicBool::new(false),
+        is_asleep: AtomicBool::new(false),
+        is_stopped: AtomicBool::new(false),
+        controller: OnceLock::new(),
+    });
+    let gauge = |own| Gauge {
+        shared: Arc::clone(&shared),
+        own,
+        busy_nanos: 0,
+        working_since: super::clock::HostClock::read_now(),
+        checked: (Instant::default(), 0),
+        commands: (0, 0),
+        fixed_by: None,
+    };
+    let gauges = (0..shared.shards.len()).map(gauge).collect();
+    let controller =
+        (limit > 1).then(|| Controller::start(shared, cores.to_vec(), (limit, accepting)));
+    Ok((gauges, controller.transpose()?))
+}
+
+impl Shared {
+    fn sample(&self, now: Instant) -> Sample {
+        let of_shard = |shard: &CachePadded<Published>| {
+            let time = shard.time.load(Relaxed);
+            let busy_nanos = match time & 1 {
+                0 => time >> 1,
+                _ => now.nanos.saturating_sub(time >> 1),
+            };
+            ShardSample {
+                busy: Duration::from_nanos(busy_nanos),
+                has_clients: shard.has_clients.load(Relaxed),
+            }
+        };
+        Sample {
+            at: Duration::from_nanos(now.nanos),
+            shards: self.shards.iter().map(of_shard).collect(),
+            commands: self.shards.iter().map(|of| of.commands.load(Relaxed)).sum(),
+            available: None,
+        }
+    }
+
+    /// `wakes_all` makes sleeping shards take the decision up at once.
+    fn publish(&self, policy: &Policy, transfers: &[Transfer], wakes_all: bool) {
+        let decision = (policy.active() as u32) << 16 | policy.reason() as u32;
+        // Every shard reads this in each turn, so it is written only when it changes.
+        if self.decision.load(Relaxed) != decision {
+            self.decision.store(decision, SeqCst);
+        }
+        for transfer in transfers {
+            let order = (transfer.to as u32) << 16 | (transfer.share * SHARE_PARTS) as u32;
+            self.shards[transfer.from].transfer.store(order, SeqCst);
+        }
+        if wakes_all {
+            self.shards.iter().for_each(|shard| shard.bell.ring());
+        }
+    }
+}
+
+impl Gauge {
+    /// A turn begins.
+    #[inline]
+    pub(crate) fn begin_work(&mut self, now: Instant) {
+        self.working_since = now;
+        let idle_nanos = now.nanos.saturating_sub(self.busy_nanos);
+        self.published().time.store(idle_nanos << 1 | 1, Relaxed);
+    }
+
+    /// The shard has nothing left to do, or looks for more.
+    #[inline]
+    pub(crate) fn end_work(&mut self, now: Instant) {
+        self.busy_nanos += now.nanos.saturating_sub(self.working_since.nanos);
+        self.published().time.store(self.busy_nanos << 1, Relaxed);
+    }
+
+    /// Whether the shard has worked enough since the last [`Gauge::check_load`] for another.
+    #[inline]
+    pub(crate) fn is_check_due(&self) -> bool {
+        self.busy_nanos - self.checked.1 >= CALL_AFTER.as_nanos() as u64
+    }
+
+    /// Wakes the controller if the load since the last check calls for it.
+    pub(crate) fn check_load(&mut self, now: Instant) {
+        let (then, busy_then) = std::mem::replace(&mut self.checked, (now, self.busy_nanos));
+        let busy = Duration::from_nanos(self.busy_nanos - busy_then);
+        let shared = &self.shared;
+        if busy < now.saturating_since(then).mul_f64(policy::WATCHED) {
+            return;
+        }
+        (self.published().loaded_until).store((now + LOADED_FOR).nanos, Relaxed);
+        if self.fixed_by.is_none()
+            && self.published().has_clients.load(Relaxed)
+            && shared.is_asleep.swap(false, SeqCst)
+            && let Some(controller) = shared.controller.get()
+        {
+            controller.unpark();
+        }
+    }
+
+    /// How many shards have lately worked for much of the time, for whatever clients.
+    pub(crate) fn loaded_shards(&self, now: Instant) -> usize {
+        let all = self.shared.shards.iter();
+        all.filter(|of| of.loaded_until.load(Relaxed) > now.nanos)
+            .count()
+    }
+
+    /// Publishes a shard's load. Returns the number of active shards, and the reason for it.
+    #[inline]
+    pub(crate) fn report(&mut self, load: Load, has_clients: bool) -> (u16, &'static str) {
+        let (last, total) = self.commands;
+        self.commands = (load.commands, total + load.commands.saturating_sub(last));
+        self.published().commands.store(self.commands.1, Relaxed);
+        self.published().has_clients.store(has_clients, Relaxed);
+        if self.fixed_by.is_some() != load.fixed_by.is_some() {
+            self.shared.is_fixed.store(load.fixed_by.is_some(), SeqCst);
+        }
+        self.fixed_by = load.fixed_by;
+        if let Some(reason) = load.fixed_by {
+            return (self.shared.shards.len() as u16, reason);
+        }
+        let decision = self.shared.decision.load(SeqCst);
+        (
+            (decision >> 16) as u16,
+            Reason::NAMES[decision as u16 as usize],
+        )
+    }
+
+    /// The shard that is to get some of this one's traffic, and which share of it.
+    #[inline]
+    pub(crate) fn take_transfer(&self) -> Option<(usize, f64)> {
+        let transfer = &self.published().transfer;
+        if transfer.load(Relaxed) == 0 {
+            return None;
+        }
+        let order = transfer.swap(0, SeqCst);
+        Some((
+            (order >> 16) as usize,
+            f64::from(order as u16) / SHARE_PARTS,
+        ))
+    }
+
+    fn published(&self) -> &Published {
+        &self.shared.shards[self.own]
+    }
+}

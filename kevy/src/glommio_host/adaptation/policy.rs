@@ -1,0 +1,369 @@
+//! Decides how many shards are active, and which of them hand connections to which. It does no I/O.
+//!
+//! More shards become active when those with clients are saturated and cores are free. Fewer stay active when the work fits on
+//! fewer, when other programs want the cores, or when the last increase has lowered the throughput. Decision 0028 has the
+//! measurements behind the thresholds.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// A shard that works for this part of the time is saturated.
+const SATURATED: f64 = 0.85;
+/// Below this load the saturation is over. An increase that seemed slower may only have met the end of a burst.
+const RELAXED: f64 = 0.75;
+/// Below this load a single active shard needs no watching.
+pub(super) const WATCHED: f64 = 0.5;
+/// How much work one shard takes when shards are given up. The same requests cost less there than they did on two.
+const FIRST_SHARD_LOAD: f64 = 0.8;
+/// The same for each further shard.
+const FURTHER_SHARD_LOAD: f64 = 0.65;
+/// A further shard needs this part of a core that no other program uses.
+const SPARE_TO_SPREAD: f64 = 0.35;
+/// The last shard is given up if it has less than this part of a core: while the shards are saturated, and otherwise.
+const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
+/// The kernel reports idle time in such steps, so a short window can overstate it.
+const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
+/// The shortest window that shows saturation.
+const SHORT_WINDOW: Duration = Duration::from_millis(35);
+/// After this time an increase is judged by its throughput.
+const TRIAL: Duration = Duration::from_millis(150);
+/// An increase that leaves less than this part of the throughput is undone.
+const TOLERATED_RATE: f64 = 0.9;
+/// The window by which shards are given up.
+const LONG_WINDOW: Duration = Duration::from_millis(250);
+/// Connections are transferred from a saturated shard to one whose load is lower by this much.
+const IMBALANCE: f64 = 0.3;
+/// The time that a transfer gets to show its effect.
+const TRANSFER_INTERVAL: Duration = Duration::from_millis(100);
+/// A change that is reversed within this time was a mistake.
+const REGRET: Duration = Duration::from_secs(1);
+/// For how long a mistake is not repeated, at first and at most. The time grows fourfold with each.
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(256));
+/// A throughput that has changed by this factor means another load, to which earlier mistakes do not apply.
+const OTHER_LOAD: f64 = 2.0;
+
+/// Why the present number of shards is active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// The work fits on them.
+    LightLoad,
+    /// Fewer were saturated.
+    HeavyLoad,
+    /// Other programs want the remaining cores.
+    CoresBusy,
+    /// More were slower.
+    NoGain,
+}
+
+impl Reason {
+    pub(super) const NAMES: [&'static str; 4] =
+        ["light_load", "heavy_load", "cores_busy", "no_gain"];
+}
+
+/// The counters of the process at one moment. All but `has_clients` count from its start.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sample {
+    pub(super) at: Duration,
+    pub(super) shards: Vec<ShardSample>,
+    pub(super) commands: u64,
+    /// The time on the usable cores that no other program has taken. `None` if the kernel does not tell.
+    pub(super) available: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ShardSample {
+    pub(super) busy: Duration,
+    pub(super) has_clients: bool,
+}
+
+/// A shard is to hand connections with this share of its traffic to another.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Transfer {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) share: f64,
+}
+
+/// What happened between two samples.
+struct Window {
+    length: Duration,
+    /// For each shard the part of the time in which it worked.
+    loads: Vec<f64>,
+    /// The mean load of the active shards that have clients.
+    client_load: f64,
+    commands_per_second: f64,
+    available_cores: f64,
+}
+
+/// Keeps one kind of change from being repeated after it was a mistake.
+#[derive(Debug, Default)]
+struct Backoff {
+    until: Duration,
+    last: Duration,
+    /// The throughput after the last mistake was undone.
+    rate: Option<f64>,
+}
+
+/// The last change of the number.
+#[derive(Clone, Copy, Debug)]
+struct Change {
+    at: Duration,
+    from: usize,
+    /// For an increase that is not judged yet: the throughput before it.
+    rate_before: Option<f64>,
+}
+
+/// The number of active shards, and what it is decided by.
+#[derive(Debug)]
+pub(super) struct Policy {
+    /// No more shards than this become active.
+    limit: usize,
+    /// Only the first so many shards may have connections.
+    accepting: usize,
+    active: usize,
+    reason: Reason,
+    /// The samples since the last change, oldest first, as far back as [`LONG_WINDOW`].
+    samples: VecDeque<Sample>,
+    change: Option<Change>,
+    spreading: Backoff,
+    gathering: Backoff,
+    next_transfer: Duration,
+}
+
+impl Policy {
+    pub(super) fn new(limit: usize, accepting: usize) -> Self {
+        assert!(limit >= 1 && accepting >= 1);
+        Self {
+            limit,
+            accepting,
+            active: 1,
+            reason: Reason::LightLoad,
+            samples: VecDeque::new(),
+            change: None,
+            spreading: Backoff::default(),
+            gathering: Backoff::default(),
+            next_transfer: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn active(&self) -> usize {
+        self.active
+    }
+
+    pub(super) fn reason(&self) -> Reason {
+        self.reason
+    }
+
+    /// Whether no sample is needed until a shard's load exceeds [`WATCHED`].
+    pub(super) fn is_settled(&self) -> bool {
+        self.active == 1 && self.reason == Reason::LightLoad && self.samples.is_empty()
+    }
+
+    /// Takes the next sample, and returns the transfers to be made now.
+    pub(super) fn observe(&mut self, sample: Sample) -> Vec<Transfer> {
+        let now = sample.at;
+        while (self.samples.get(1)).is_some_and(|second| second.at + LONG_WINDOW <= now) {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+        let Some(whole) = self.window_from(0).filter(|of| of.length >= SHORT_WINDOW) else {
+            return Vec::new();
+        };
+        if self.active == 1 && whole.client_load < WATCHED {
+            // The load to which earlier mistakes applied has ended.
+            (self.reason, self.spreading) = (Reason::LightLoad, Backoff::default());
+            self.samples.clear();
+            return Vec::new();
+        }
+        if whole.length >= TRIAL && self.undo_slower_increase(&whole, now) {
+            return Vec::new();
+        }
+        if let Some(saturated) = self.saturated_window()
+            && self.spread(&saturated, now)
+        {
+            return self.transfers(&saturated, now);
+        }
+        if whole.length >= LONG_WINDOW {
+            if whole.client_load < RELAXED {
+                self.spreading = Backoff::default();
+            }
+            self.spreading.note_rate(whole.commands_per_second);
+            self.gathering.note_rate(whole.commands_per_second);
+            if self.gather(&whole, now) {
+                return Vec::new();
+            }
+        }
+        if now < self.next_transfer {
+            return Vec::new();
+        }
+        let mut later = self.samples.iter();
+        let first = later.rposition(|sample| sample.at + SHORT_WINDOW <= now);
+        let recent = first.and_then(|first| self.window_from(first));
+        recent.map_or(Vec::new(), |recent| self.transfers(&recent, now))
+    }
+
+    /// From the sample at `first` to the newest; `None` if no time lies between them.
+    fn window_from(&self, first: usize) -> Option<Window> {
+        let (first, last) = (&self.samples[first], self.samples.back()?);
+        let length = last.at.checked_sub(first.at).filter(|of| !of.is_zero())?;
+        let part =
+            |then: Duration, now: Duration| now.saturating_sub(then).div_duration_f64(length);
+        let shards = first.shards.iter().zip(&last.shards);
+        let loads: Vec<f64> = shards
+            .map(|(then, now)| part(then.busy, now.busy))
+            .collect();
+        let with_clients = (0..self.active).filter(|shard| last.shards[*shard].has_clients);
+        let (sum, count) = with_clients.fold((0.0, 0.0), |(sum, count), shard| {
+            (sum + loads[shard], count + 1.0)
+        });
+        let available = first.available.zip(last.available);
+        Some(Window {
+            length,
+            loads,
+            client_load: sum / f64::max(count, 1.0),
+            commands_per_second: (last.commands - first.commands) as f64 / length.as_secs_f64(),
+            available_cores: available.map_or(f64::INFINITY, |(then, now)| part(then, now)),
+        })
+    }
+
+    /// The longest window up to now that began saturated and is so on average. Idle time from before the load must not count as a
+    /// free core.
+    fn saturated_window(&self) -> Option<Window> {
+        let windows: Vec<_> = (0..self.samples.len())
+            .filter_map(|first| self.window_from(first))
+            .collect();
+        let saturated = (windows.into_iter().rev()).take_while(|of| of.client_load >= SATURATED);
+        saturated.last().filter(|of| of.length >= SHORT_WINDOW)
+    }
+
+    /// Makes more shards active if cores are free, at most twice as many.
+    fn spread(&mut self, saturated: &Window, now: Duration) -> bool {
+        if self.active == self.limit || now < self.spreading.until {
+            return false;
+        }
+        let cores = saturated.available_cores - IDLE_RESOLUTION.div_duration_f64(saturated.length);
+        let count = shards_on(cores, SPARE_TO_SPREAD).min(self.limit.min(2 * self.active));
+        if count <= self.active {
+            if saturated.length >= TRIAL {
+                self.reason = Reason::CoresBusy;
+            }
+            return false;
+        }
+        if self.regrets(now, |from| from > self.active) {
+            self.gathering.note_mistake(now);
+        }
+        self.change_to(
+            count,
+            Reason::HeavyLoad,
+            now,
+            Some(saturated.commands_per_second),
+        );
+        true
+    }
+
+    fn undo_slower_increase(&mut self, window: &Window, now: Duration) -> bool {
+        let Some((from, before)) = (self.change.as_mut())
+            .and_then(|change| Some((change.from, change.rate_before.take()?)))
+        else {
+            return false;
+        };
+        // A load that has ended says nothing about the increase.
+        let is_slower = window.commands_per_second < before * TOLERATED_RATE
+            && window.loads.iter().sum::<f64>() >= WATCHED;
+        if is_slower {
+            self.spreading.note_mistake(now);
+            self.change_to(from, Reason::NoGain, now, None);
+            // Going back to more shards would be no mistake of gathering.
+            self.change = None;
+        }
+        is_slower
+    }
+
+    /// Gives up the shards that the work does not need, or that other programs leave no core for.
+    fn gather(&mut self, window: &Window, now: Duration) -> bool {
+        let is_saturated = window.client_load >= SATURATED;
+        let beyond_first = window.loads.iter().sum::<f64>() - FIRST_SHARD_LOAD;
+        let (needed, spare) = if is_saturated {
+            (self.active, SPARE_TO_STAY.0)
+        } else {
+            let further = (beyond_first / FURTHER_SHARD_LOAD).ceil().max(0.0);
+            (1 + further as usize, SPARE_TO_STAY.1)
+        };
+        let (count, reason) = match shards_on(window.available_cores, spare) {
+            fitting if fitting < needed => (fitting, Reason::CoresBusy),
+            _ => (needed, Reason::LightLoad),
+        };
+        if count >= self.active || now < self.gathering.until {
+            if !is_saturated && reason == Reason::LightLoad && now >= self.spreading.until {
+                self.reason = [Reason::LightLoad, Reason::HeavyLoad][usize::from(self.active > 1)];
+            }
+            return false;
+        }
+        if reason == Reason::CoresBusy && self.regrets(now, |from| from < self.active) {
+            self.spreading.note_mistake(now);
+        }
+        self.change_to(count, reason, now, None);
+        true
+    }
+
+    /// Whether the last change is recent, and came from a number that `is_opposite` accepts.
+    fn regrets(&self, now: Duration, is_opposite: impl FnOnce(usize) -> bool) -> bool {
+        (self.change).is_some_and(|change| now < change.at + REGRET && is_opposite(change.from))
+    }
+
+    fn change_to(&mut self, count: usize, reason: Reason, at: Duration, rate_before: Option<f64>) {
+        assert!(count != self.active && (1..=self.limit).contains(&count));
+        let from = std::mem::replace(&mut self.active, count);
+        self.change = Some(Change {
+            at,
+            from,
+            rate_before,
+        });
+        self.reason = reason;
+        // The next window begins when the connections have moved.
+        self.samples.clear();
+    }
+
+    /// Pairs the busiest active shards with the idlest.
+    fn transfers(&mut self, window: &Window, now: Duration) -> Vec<Transfer> {
+        let loads = &window.loads;
+        let mut shards: Vec<usize> = (0..self.active.min(self.accepting)).collect();
+        shards.sort_by(|one, other| loads[*other].total_cmp(&loads[*one]));
+        let pairs = shards.iter().zip(shards.iter().rev());
+        let transfers: Vec<_> = pairs
+            .filter(|(from, to)| loads[**from] >= SATURATED.max(loads[**to] + IMBALANCE))
+            .map(|(&from, &to)| Transfer {
+                from,
+                to,
+                share: (loads[from] - loads[to]) / (2.0 * loads[from]),
+            })
+            .collect();
+        if !transfers.is_empty() {
+            self.next_transfer = now + TRANSFER_INTERVAL;
+        }
+        transfers
+    }
+}
+
+/// How many shards so many cores are enough for, if the last needs only the part `spare` of one.
+fn shards_on(cores: f64, spare: f64) -> usize {
+    ((cores + 1.0 - spare) as usize).max(1)
+}
+
+impl Backoff {
+    fn note_mistake(&mut self, now: Duration) {
+        self.last = (self.last * 4).clamp(BACKOFF.0, BACKOFF.1);
+        (self.until, self.rate) = (now + self.last, None);
+    }
+
+    /// Forgets the mistakes once the load is another.
+    fn note_rate(&mut self, rate: f64) {
+        let known = *self.rate.get_or_insert(rate);
+        if rate > known * OTHER_LOAD || rate * OTHER_LOAD < known {
+            *self = Self::default();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,199 @@
+//! The policy against a model of a machine whose clients wait for their replies.
+
+use super::*;
+
+const STEP: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy)]
+struct Workload {
+    /// The cores that the shards need to keep up with the clients.
+    demand: f64,
+    /// The cores that other programs take, with one active shard and with more.
+    others: (f64, f64),
+    /// The throughput for the same work with more than one active shard.
+    efficiency: f64,
+}
+
+const IDLE: Workload = steady(0.0, 0.0);
+
+const fn steady(demand: f64, others: f64) -> Workload {
+    Workload {
+        demand,
+        others: (others, others),
+        efficiency: 1.0,
+    }
+}
+
+struct Machine {
+    cores: usize,
+    policy: Policy,
+    sample: Sample,
+    available: Duration,
+    /// Each shard's share of the traffic.
+    shares: Vec<f64>,
+}
+
+impl Machine {
+    fn new(cores: usize) -> Self {
+        let mut shares = vec![0.0; cores];
+        shares[0] = 1.0;
+        Self {
+            cores,
+            policy: Policy::new(cores, cores),
+            sample: Sample {
+                shards: vec![ShardSample::default(); cores],
+                ..Sample::default()
+            },
+            available: Duration::ZERO,
+            shares,
+        }
+    }
+
+    /// Returns each new number of active shards with the milliseconds since this began.
+    fn run(&mut self, load: Workload, seconds: u32) -> Vec<(u32, usize)> {
+        let mut changes = Vec::new();
+        for step in 1..=seconds * 50 {
+            let before = self.policy.active();
+            self.work(load);
+            let transfers = self.policy.observe(self.sample.clone());
+            for Transfer { from, to, share } in transfers {
+                let moved = self.shares[from] * share;
+                self.shares[from] -= moved;
+                self.shares[to] += moved;
+            }
+            let active = self.policy.active();
+            if active < before {
+                let left: f64 = self.shares[active..].iter().sum();
+                self.shares[active..].fill(0.0);
+                for share in &mut self.shares[..active] {
+                    *share += left / active as f64;
+                }
+            }
+            if active != before {
+                changes.push((step * 20, active));
+            }
+        }
+        changes
+    }
+
+    fn work(&mut self, load: Workload) {
+        let (others, efficiency) = match self.policy.active() {
+            1 => (load.others.0, 1.0),
+            _ => (load.others.1, load.efficiency),
+        };
+        for (shard, share) in self.sample.shards.iter_mut().zip(&self.shares) {
+            let busy = (load.demand * share).min(1.0);
+            shard.busy += STEP.mul_f64(busy);
+            shard.has_clients = *share > 0.0;
+            self.sample.commands += (busy * efficiency * 2000.0) as u64;
+        }
+        self.sample.at += STEP;
+        self.available += STEP.mul_f64(self.cores as f64 - others);
+        let ticks = self.available.div_duration_f64(IDLE_RESOLUTION) as u32;
+        self.sample.available = Some(IDLE_RESOLUTION * ticks);
+    }
+}
+
+#[test]
+fn a_load_that_fits_on_one_shard_stays_there() {
+    let mut machine = Machine::new(8);
+    assert_eq!(machine.run(steady(0.75, 1.0), 10), []);
+    assert_eq!(machine.policy.reason(), Reason::LightLoad);
+}
+
+#[test]
+fn a_saturated_shard_leaves_the_core_that_its_client_needs() {
+    let mut machine = Machine::new(2);
+    machine.run(IDLE, 1);
+    assert_eq!(machine.run(steady(1.2, 0.9), 10), []);
+    assert_eq!(machine.policy.reason(), Reason::CoresBusy);
+}
+
+#[test]
+fn a_rising_load_takes_a_free_core_at_once_and_gives_it_back() {
+    let mut machine = Machine::new(2);
+    assert_eq!(machine.run(steady(3.0, 0.25), 10), [(60, 2)]);
+    assert_eq!(machine.policy.reason(), Reason::HeavyLoad);
+    assert_eq!(machine.run(IDLE, 1), [(160, 1)]);
+    assert!((0..3).any(|_| {
+        machine.work(IDLE);
+        machine.policy.observe(machine.sample.clone());
+        machine.policy.is_settled()
+    }));
+}
+
+#[test]
+fn every_steady_load_settles_within_a_second_on_enough_shards() {
+    for cores in [2, 8, 32] {
+        for tenths in 1..=15 * cores {
+            let (mut machine, demand) = (Machine::new(cores), tenths as f64 / 10.0);
+            let changes = machine.run(steady(demand, 0.1), 20);
+            let case = format!("{demand} of {cores} cores: {changes:?}");
+            assert!(changes.iter().all(|(millis, _)| *millis <= 1000), "{case}");
+            let active = machine.policy.active() as f64;
+            assert!(active >= demand.min(cores as f64), "{case}");
+            assert!(active <= 2.0 + demand / FURTHER_SHARD_LOAD, "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_program_that_starts_gets_its_core() {
+    let mut machine = Machine::new(4);
+    machine.run(steady(6.0, 0.1), 3);
+    let changes = machine.run(steady(6.0, 1.1), 10);
+    assert!(matches!(changes[..], [(..=300, 3)]), "{changes:?}");
+    assert_eq!(machine.policy.reason(), Reason::CoresBusy);
+    let changes = machine.run(steady(6.0, 0.1), 10);
+    assert!(matches!(changes[..], [(..=300, 4)]), "{changes:?}");
+}
+
+#[test]
+fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
+    let mut machine = Machine::new(4);
+    let slower = Workload {
+        efficiency: 0.6,
+        ..steady(1.0, 1.0)
+    };
+    let changes = machine.run(slower, 60);
+    let tries = changes.iter().filter(|(_, active)| *active == 2);
+    let seconds: Vec<_> = tries.map(|(millis, _)| millis / 1000).collect();
+    assert_eq!(seconds, [0, 1, 5, 21]);
+    assert_eq!(
+        (machine.policy.active(), machine.policy.reason()),
+        (1, Reason::NoGain)
+    );
+}
+
+#[test]
+fn another_load_ends_the_backoff() {
+    let mut machine = Machine::new(4);
+    let slower = Workload {
+        efficiency: 0.6,
+        ..steady(1.0, 1.0)
+    };
+    machine.run(slower, 30);
+    machine.run(IDLE, 1);
+    let changes = machine.run(steady(1.2, 0.1), 1);
+    assert!(matches!(changes[..], [(..=60, 2)]), "{changes:?}");
+}
+
+#[test]
+fn a_client_that_grows_with_the_server_causes_no_oscillation() {
+    let mut machine = Machine::new(2);
+    let growing = Workload {
+        others: (0.45, 0.85),
+        ..steady(3.0, 0.0)
+    };
+    machine.run(growing, 30);
+    assert_eq!(machine.run(growing, 30), []);
+}
+
+#[test]
+fn connections_never_go_to_a_shard_that_does_not_accept() {
+    let mut machine = Machine::new(4);
+    machine.policy = Policy::new(4, 2);
+    machine.run(steady(6.0, 0.1), 2);
+    assert_eq!(machine.policy.active(), 4);
+    assert_eq!(machine.shares, [0.5, 0.5, 0.0, 0.0]);
+}

@@ -1,0 +1,236 @@
+//! Chooses the connections that are to move to another shard, and carries their sockets there (decision 0028).
+
+use super::super::balance::{Assigned, Balancer};
+use super::{Arrival, Connection, Network};
+use kevy_node::host::{Event, Slot};
+use kevy_proto::ids::ShardId;
+use mio::unix::SourceFd;
+use rustix::fd::AsRawFd;
+
+/// A system call costs about as much as the requests in so many bytes.
+const CALL_BYTES: usize = 512;
+/// A connection moves if it exceeds what is left of a transfer by at most this factor. At 2 the move would only mirror the imbalance.
+const OVERSHOOT: f64 = 1.5;
+
+/// An inactive shard asks its connections to move once in so many periods.
+const PERIODS_PER_RETRY: u32 = 8;
+
+/// A connection on its way to a shard.
+pub(crate) struct Incoming(Kind);
+
+enum Kind {
+    Accepted(Arrival),
+    /// The shard gets its session by mail, with this slot.
+    Moved(Slot, Connection),
+}
+
+/// Where a connection is to move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Destination {
+    /// The active shard with the fewest clients, if this one is inactive or has more.
+    Emptiest,
+    Shard(usize),
+}
+
+/// A connection's traffic in the present period and the one before, as an estimate of the work that it causes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traffic {
+    period: u32,
+    bytes: [usize; 2],
+}
+
+impl Traffic {
+    #[inline]
+    pub(super) fn add(&mut self, period: u32, bytes: usize) {
+        if period != self.period {
+            *self = Self {
+                period,
+                bytes: self.as_of(period),
+            };
+        }
+        self.bytes[0] += CALL_BYTES + bytes;
+    }
+
+    fn as_of(self, period: u32) -> [usize; 2] {
+        match period.wrapping_sub(self.period) {
+            0 => self.bytes,
+            1 => [0, self.bytes[0]],
+            _ => [0, 0],
+        }
+    }
+}
+
+impl Network {
+    /// Whether the shard has clients of the main port or the Unix socket.
+    #[inline]
+    pub(crate) fn has_clients(&self) -> bool {
+        (self.balancer.as_ref()).is_some_and(|of| of.clients(of.own()) > 0)
+    }
+
+    /// Traffic from before the previous period no longer counts.
+    #[inline]
+    pub(crate) fn set_period(&mut self, period: u32) {
+        let before = std::mem::replace(&mut self.period, period);
+        // A connection may have arrived just after this shard became inactive, or have found the other shard's inbox full.
+        if period / PERIODS_PER_RETRY != before / PERIODS_PER_RETRY && self.is_inactive() {
+            self.ask_all_to_move();
+        }
+    }
+
+    /// The first `count` shards are active now. With `evens_out` each of them is to have equally many clients.
+    pub(crate) fn set_active(&mut self, count: usize, evens_out: bool) {
+        if let Some(balancer) = &mut self.balancer {
+            balancer.set_targets(count);
+        }
+        if evens_out || self.is_inactive() {
+            self.ask_all_to_move();
+        }
+    }
+
+    /// Chooses connections that have about the `share` of the recent traffic, for the shard `to`.
+    pub(crate) fn transfer(&mut self, to: usize, share: f64) {
+        let weight = |of: &Connection| of.traffic.as_of(self.period).iter().sum::<usize>() as f64;
+        let weights = self.movable().map(|(slot, of)| (slot, weight(of)));
+        for slot in choose(weights.collect(), share) {
+            self.ask_to_move(slot, Destination::Shard(to));
+        }
+    }
+
+    /// Appends the connections that were chosen since the last call.
+    #[inline]
+    pub(crate) fn take_leaving(&mut self, leaving: &mut Vec<Slot>) {
+        if !self.leaving.is_empty() {
+            leaving.append(&mut self.leaving);
+        }
+    }
+
+    /// As [`Transport::move_connection`](kevy_node::host::Transport::move_connection).
+    pub(crate) fn move_connection(&mut self, slot: Slot) -> Option<(ShardId, Slot)> {
+        let (balancer, place) = (
+            self.balancer.as_ref()?,
+            self.connections.get_mut(slot.index())?,
+        );
+        let (own, emptiest) = (balancer.own(), balancer.emptiest());
+        // The session may have been blocked for long, so the choice is checked again.
+        let to = match place.as_mut()?.destination.take()? {
+            Destination::Shard(to) if balancer.is_target(to) => to,
+            _ if !balancer.is_target(own) => emptiest,
+            Destination::Emptiest if balancer.clients(emptiest) + 1 < balancer.clients(own) => {
+                emptiest
+            }
+            Destination::Shard(_) | Destination::Emptiest => return None,
+        };
+        let mut moved = None;
+        balancer.send(to, || {
+            let socket = &mut SourceFd(&place.as_ref()?.socket.as_raw_fd());
+            self.poll.registry().deregister(socket).ok()?;
+            let (mut connection, new_slot) = (place.take()?, balancer.slots(to).take());
+            connection.assigned = None;
+            moved = Some((ShardId(to as u16), new_slot));
+            Some(Incoming(Kind::Moved(new_slot, connection)))
+        });
+        self.closed.extend(moved.map(|_| slot));
+        moved
+    }
+
+    /// Hands an accepted client to the active shard with the fewest.
+    pub(super) fn place(&mut self, arrival: Arrival, events: &mut Vec<Event>) {
+        let Some(balancer) = &self.balancer else {
+            return self.register(arrival, None, events);
+        };
+        if let Some((incoming, assigned)) = balancer.place(Incoming(Kind::Accepted(arrival))) {
+            self.take_in(incoming, assigned, events);
+        }
+    }
+
+    /// Takes the connections that other shards have handed to this one.
+    #[inline]
+    pub(super) fn take_incoming(&mut self, events: &mut Vec<Event>) {
+        let all = self.balancer.as_ref().map_or(Vec::new(), Balancer::take);
+        for (incoming, assigned) in all {
+            self.take_in(incoming, assigned, events);
+        }
+    }
+
+    fn take_in(&mut self, Incoming(kind): Incoming, assigned: Assigned, events: &mut Vec<Event>) {
+        match kind {
+            Kind::Accepted(arrival) => self.register(arrival, Some(assigned), events),
+            Kind::Moved(slot, mut connection) => {
+                (connection.assigned, connection.is_blocked) = (Some(assigned), false);
+                if let Some(ahead) = &mut connection.ahead {
+                    ahead.note_edge();
+                }
+                // After a failure the shard finds the connection closed.
+                self.insert(slot, connection);
+            }
+        }
+    }
+
+    fn ask_all_to_move(&mut self) {
+        for slot in self.movable().map(|(slot, _)| slot).collect::<Vec<_>>() {
+            self.ask_to_move(slot, Destination::Emptiest);
+        }
+    }
+
+    fn is_inactive(&self) -> bool {
+        (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()))
+    }
+
+    fn ask_to_move(&mut self, slot: Slot, destination: Destination) {
+        if let Some(connection) = &mut self.connections[slot.index()] {
+            connection.destination = Some(destination);
+            self.leaving.push(slot);
+        }
+    }
+
+    fn movable(&self) -> impl Iterator<Item = (Slot, &Connection)> {
+        let all = (0..).map(Slot).zip(&self.connections);
+        all.filter_map(|(slot, of)| Some((slot, of.as_ref().filter(|of| of.assigned.is_some())?)))
+    }
+}
+
+/// The connections whose weights add up to about the `share` of all. Heavy ones go first, so that few have to move.
+fn choose(mut weights: Vec<(Slot, f64)>, share: f64) -> Vec<Slot> {
+    let mut left = share * weights.iter().map(|(_, weight)| weight).sum::<f64>();
+    weights.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    weights.retain(|(_, weight)| {
+        let is_chosen = *weight > 0.0 && *weight <= OVERSHOOT * left;
+        if is_chosen {
+            left -= weight;
+        }
+        is_chosen
+    });
+    weights.into_iter().map(|(slot, _)| slot).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(weights: &[f64], share: f64) -> Vec<u32> {
+        let weights = (0..).map(Slot).zip(weights.iter().copied()).collect();
+        choose(weights, share).iter().map(|slot| slot.0).collect()
+    }
+
+    #[test]
+    fn half_of_the_traffic_moves_and_idle_connections_stay() {
+        assert_eq!(chosen(&[0.0, 5.0, 5.0, 0.0, 5.0, 5.0], 0.5), [1, 2]);
+        assert_eq!(chosen(&[45.0, 55.0], 0.5), [1]);
+    }
+
+    #[test]
+    fn a_connection_that_is_the_whole_load_stays_and_the_others_make_room() {
+        assert_eq!(chosen(&[100.0], 0.5), [0; 0]);
+        assert_eq!(chosen(&[1.0, 90.0, 2.0], 0.5), [2, 0]);
+    }
+
+    #[test]
+    fn traffic_counts_for_two_periods() {
+        let mut traffic = Traffic::default();
+        traffic.add(7, 10);
+        traffic.add(8, 20);
+        assert_eq!(traffic.as_of(8), [CALL_BYTES + 20, CALL_BYTES + 10]);
+        assert_eq!(traffic.as_of(9), [0, CALL_BYTES + 20]);
+        assert_eq!(traffic.as_of(10), [0, 0]);
+    }
+}

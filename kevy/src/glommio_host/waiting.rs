@@ -1,0 +1,196 @@
+//! How a shard's host waits: it polls, pauses or sleeps, and keeps operations on files going meanwhile.
+
+use super::disk_thread::DiskThread;
+use super::spin::Spin;
+use super::syncer::Syncer;
+use super::{GlommioHost, LONGEST_PARK, executor, moderation};
+use futures_lite::future::or;
+use kevy_node::host::{Event, Patience, Storage};
+use std::io;
+use std::time::{Duration, Instant};
+
+/// How often a busy shard drives glommio's rings at most: each time costs system calls.
+const DISK_INTERVAL: Duration = Duration::from_micros(200);
+/// Which part of a long turn's time a shard then waits for an operation on a file.
+const DISK_SHARE: u32 = 16;
+/// How long it waits for that at most.
+const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
+/// How often the mesh is looked at for each look at the poller, which is a system call.
+const MESH_LOOKS_PER_SPIN: u32 = 8;
+
+impl GlommioHost {
+    /// Collects what there is, waiting for the poller at most `timeout`; whether there is something to do.
+    pub(super) fn collect(
+        &mut self,
+        timeout: Duration,
+        events: &mut Vec<Event>,
+    ) -> io::Result<bool> {
+        self.network.collect(timeout, events)?;
+        self.poll_ended(events);
+        if !self.has_reported_stop && self.mesh.doorbell().stop_requested() {
+            self.has_reported_stop = true;
+            events.push(Event::ShutdownRequested);
+        }
+        if self.mesh.doorbell().take_signal() {
+            events.push(Event::ShutdownRequested);
+        }
+        Ok(!events.is_empty() || self.mesh.has_messages())
+    }
+
+    /// Advances operations on files, which a shard that never sleeps would starve.
+    pub(super) async fn drive_disk(&mut self) {
+        let begin = Instant::now();
+        if begin - self.disk_driven < DISK_INTERVAL {
+            return;
+        }
+        let turn = self.clock.monotonic() - self.turn_began;
+        self.wakeups.arm();
+        executor::give_way().await;
+        // An operation is several round trips through the ring. After a long turn they get a share of the time, not a turn each.
+        let share = (turn / DISK_SHARE).min(LONGEST_DISK_WAIT);
+        if share >= DISK_INTERVAL
+            && self.outstanding.any()
+            && let Some(disk) = &self.disk
+        {
+            or(disk.next_end(), glommio::timer::sleep(share)).await;
+        }
+        self.disk_driven = Instant::now();
+    }
+
+    pub(super) async fn wait_for_events(
+        &mut self,
+        patience: Patience,
+        events: &mut Vec<Event>,
+    ) -> io::Result<()> {
+        let has_work = self.collect(Duration::ZERO, events)? || patience.none;
+        let mut now = self.clock.monotonic();
+        self.end_work(now);
+        if !has_work {
+            self.idle(patience, events).await?;
+            now = self.clock.monotonic();
+        }
+        self.begin_work(now);
+        Ok(())
+    }
+
+    /// Polls, pauses or sleeps until there is something to do.
+    async fn idle(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
+        if self.pause(patience, events)? {
+            return Ok(());
+        }
+        let begin = Instant::now();
+        let (found, spun) = self.spin(patience, events)?;
+        if found {
+            return Ok(());
+        }
+        loop {
+            let left = patience.deadline - self.clock.monotonic();
+            if left.is_zero() || self.park(left, events).await? {
+                break;
+            }
+        }
+        let waited = begin.elapsed();
+        self.spin_for(patience).slept(spun, waited);
+        Ok(())
+    }
+
+    fn awaits_disk(&self) -> bool {
+        self.outstanding.any()
+            || self.disk_thread.as_ref().is_some_and(DiskThread::is_busy)
+            || self.syncer.as_ref().is_some_and(Syncer::is_busy)
+    }
+
+    fn spin_for(&mut self, patience: Patience) -> &mut Spin {
+        if patience.expects_messages {
+            &mut self.answer_spin
+        } else {
+            &mut self.client_spin
+        }
+    }
+
+    /// Polls for as long as that has been paying lately; whether there is something to do now, and how long it took.
+    fn spin(
+        &mut self,
+        patience: Patience,
+        events: &mut Vec<Event>,
+    ) -> io::Result<(bool, Duration)> {
+        let begin = self.clock.monotonic();
+        let budget = self.spin_for(patience).begin();
+        // glommio's operations end only by giving way to it, and a sync may need this core.
+        if self.awaits_disk() {
+            return Ok((false, Duration::ZERO));
+        }
+        if budget.is_zero() || self.contention.is_contended(begin.nanos) {
+            return Ok((false, Duration::ZERO));
+        }
+        let mut now = begin;
+        while now - begin < budget {
+            if self.mesh_speaks() || self.collect(Duration::ZERO, events)? {
+                self.spin_for(patience).found();
+                return Ok((true, now - begin));
+            }
+            now = self.clock.monotonic();
+        }
+        Ok((false, now - begin))
+    }
+
+    /// Lets requests gather if that has been paying lately; whether there is something to do now.
+    fn pause(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<bool> {
+        let is_awaited = patience.expects_messages || self.awaits_disk();
+        let Some(moderation) = &mut self.moderation else {
+            return Ok(false);
+        };
+        let now = self.clock.monotonic();
+        let is_awaited = is_awaited || patience.deadline <= now;
+        if is_awaited || !self.contention.is_contended(now.nanos) || !moderation.begin() {
+            return Ok(false);
+        }
+        std::thread::sleep(moderation::PAUSE);
+        self.network.collect(Duration::ZERO, events)?;
+        moderation.gathered(events.len());
+        Ok(!events.is_empty())
+    }
+
+    fn mesh_speaks(&self) -> bool {
+        (0..MESH_LOOKS_PER_SPIN).any(|_| {
+            std::hint::spin_loop();
+            self.mesh.has_messages()
+        })
+    }
+
+    /// Sleeps once, until something happens or `timeout` is over; whether there is something to do.
+    async fn park(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
+        let timeout = timeout.min(LONGEST_PARK);
+        self.mesh.doorbell().flag().announce();
+        let woken = if self.mesh.has_messages() {
+            Ok(true)
+        } else if self.outstanding.any() {
+            self.park_in_glommio(timeout, events).await
+        } else {
+            self.collect(timeout, events)
+        };
+        self.mesh.doorbell().flag().withdraw();
+        woken
+    }
+
+    async fn park_in_glommio(
+        &mut self,
+        timeout: Duration,
+        events: &mut Vec<Event>,
+    ) -> io::Result<bool> {
+        self.wakeups.arm();
+        let readiness = self.network.readiness();
+        let sleep = async {
+            match readiness {
+                Ok(readiness) => executor::sleep_until_readable(readiness, timeout).await,
+                // No descriptor is left to await the poller with, so it is polled.
+                Err(_) => glommio::timer::sleep(timeout.min(DISK_INTERVAL)).await,
+            }
+        };
+        match &self.disk {
+            Some(disk) => or(disk.ended(), sleep).await,
+            None => sleep.await,
+        }
+        self.collect(Duration::ZERO, events)
+    }
+}

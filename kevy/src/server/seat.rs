@@ -1,0 +1,151 @@
+//! What each shard takes along to its thread, and its life there.
+
+use super::Common;
+use crate::glommio_host::adaptation::Gauge;
+use crate::glommio_host::balance::Balancer;
+use crate::glommio_host::clock::HostClock;
+use crate::glommio_host::entropy::HostEntropy;
+use crate::glommio_host::mesh::{Doorbell, MeshPort};
+use crate::glommio_host::network::ConnectionCount;
+use crate::glommio_host::runtime::Running;
+use crate::glommio_host::{GlommioHost, HostParts};
+use crate::import::Preload;
+use crate::memory::BackgroundReclaimer;
+use crate::metrics::Board;
+use crate::startup::cores::Plan;
+use crate::startup::ports::ListenersByShard;
+use crate::startup::server_directory::ServerDirectory;
+use crate::startup::{StartError, signals};
+use kevy_node::drive::drive;
+use kevy_node::host::{Clock, Entropy};
+use kevy_node::message::Message;
+use kevy_node::replication::ReplicationConfig;
+use kevy_node::restart::Restart;
+use kevy_node::settings::{Settings, Startup};
+use kevy_node::shard::{GroupMemory, Shard, ShardConfig};
+use kevy_proto::ids::ShardId;
+use mio::Poll;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+/// What a shard takes along to its executor.
+pub(super) struct Seat {
+    parts: HostParts,
+    pub(super) config: ShardConfig,
+    pub(super) group: GroupMemory,
+    pub(super) preload: Vec<Preload>,
+    directory: Arc<ServerDirectory>,
+    reclaimer: BackgroundReclaimer,
+    doorbells: Arc<[Doorbell]>,
+    startup: Startup,
+    board: Option<Board>,
+}
+
+pub(super) fn seats(
+    settings: &Arc<Settings>,
+    common: &Common,
+    plan: &Plan,
+    (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<Poll>),
+    listeners: ListenersByShard,
+    doorbells: &Arc<[Doorbell]>,
+) -> Vec<Seat> {
+    let clock = HostClock::start();
+    let count = ConnectionCount::default();
+    let accepting = usize::from(settings.accepting_shards());
+    let bells = ports.iter().take(accepting).map(MeshPort::bell);
+    let mut balancers = Balancer::for_shards(bells).into_iter();
+    let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
+    let mut seats = Vec::with_capacity(ports.len());
+    let replication = ReplicationConfig {
+        replica_id: format!("{:016x}", HostEntropy.next_u64()),
+        branch: u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64()),
+        held_bytes: None,
+    };
+    let ends = ports.into_iter().zip(gauges).zip(polls);
+    for ((id, ((mesh, gauge), poll)), listeners) in (0..).zip(ends).zip(listeners) {
+        seats.push(Seat {
+            parts: HostParts {
+                runtime: common.runtime,
+                poll,
+                listeners,
+                count: count.clone(),
+                balancer: balancers.next(),
+                gauge,
+                core: plan.core(id.into()),
+                cores: plan.capacity().0.len(),
+                tcp_keepalive: settings.server.tcp_keepalive,
+                mesh,
+                clock,
+                may_spin: plan.may_spin(),
+                directory: Some(PathBuf::from(&settings.server.dir)),
+                segment: Arc::clone(&segments[usize::from(id)]),
+                segments: Arc::clone(&segments),
+            },
+            config: ShardConfig {
+                id: ShardId(id),
+                settings: Arc::clone(settings),
+                seed: HostEntropy.next_u64(),
+                process: common.process.clone(),
+                now: clock.now(),
+                journal: None,
+                replication: replication.clone(),
+                election: None,
+                scopes: None,
+            },
+            group: GroupMemory::default(),
+            preload: Vec::new(),
+            directory: Arc::clone(&common.directory),
+            reclaimer: common.reclaimer.clone(),
+            doorbells: Arc::clone(doorbells),
+            startup: common.startup.clone(),
+            board: common.board.clone(),
+        });
+    }
+    seats
+}
+
+impl Seat {
+    /// Starts the shard's executor. The shard says `ready` once it serves.
+    pub(super) fn start(self, ready: Sender<()>) -> Result<Running, StartError> {
+        let id = self.config.id;
+        let runtime = self.parts.runtime;
+        runtime
+            .spawn(&format!("shard-{id}"), move || self.run(ready))
+            .map_err(|error| StartError::Executor {
+                shard: id.0,
+                error: error.to_string(),
+            })
+    }
+
+    /// The shard's whole life. When it ends, for whatever reason, the others end too.
+    async fn run(self, ready: Sender<()>) -> io::Result<()> {
+        let mut shard = Shard::with_memory(self.config, &self.group);
+        shard.set_startup(self.startup);
+        shard.set_commit(env!("BUILD_COMMIT"));
+        shard.set_reclaimer(Box::new(self.reclaimer));
+        shard.set_data_directory(self.directory);
+        if let Some(board) = self.board {
+            shard.report_to(Box::new(board));
+        }
+        let preloaded = self
+            .preload
+            .into_iter()
+            .try_for_each(|preload| preload.put_into(&mut shard));
+        let result = match preloaded.and_then(|()| GlommioHost::new(self.parts)) {
+            Ok(host) => {
+                let say_ready = move || {
+                    // The receiver is gone only if another shard could not start.
+                    let _ = ready.send(());
+                };
+                Box::pin(drive(shard, host, say_ready)).await
+            }
+            Err(error) => Err(error),
+        };
+        if result.as_ref().err().and_then(Restart::of).is_none() {
+            signals::stop_all(&self.doorbells);
+        }
+        result
+    }
+}
