@@ -12,6 +12,8 @@ use std::time::Duration;
 const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 /// How often the count is read, at most: reading takes a microsecond or two.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
+/// The same under lasting contention.
+const LASTING_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer ago than this, a sample says nothing of now.
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
 /// Kept waiting for more than one in this many nanoseconds, the core is contended.
@@ -45,11 +47,23 @@ impl Contention {
 
     /// Whether the core is contended at `now`.
     pub(crate) fn is_contended(&mut self, now: u64) -> bool {
-        if now.saturating_sub(self.sampled_at) >= SAMPLE_INTERVAL.as_nanos() as u64
+        // Contention that is believed for long needs no quick confirmation.
+        let interval = if self.hold >= LASTING_HOLD && self.was_contended(now) {
+            LASTING_INTERVAL
+        } else {
+            SAMPLE_INTERVAL
+        };
+        if now.saturating_sub(self.sampled_at) >= interval.as_nanos() as u64
             && let Some(waited) = self.counts.as_ref().and_then(read_waited)
         {
             self.sample(now, waited);
         }
+        self.was_contended(now)
+    }
+
+    /// The same by the samples so far.
+    #[inline]
+    pub(crate) fn was_contended(&self, now: u64) -> bool {
         now < self.contended_until
     }
 

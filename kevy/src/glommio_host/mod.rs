@@ -135,6 +135,8 @@ pub(crate) struct GlommioHost {
     /// None with fewer cores than shards: they would wait for each other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
+    /// The last wait found nothing to do at first.
+    has_slept: bool,
     turn_began: kevy_proto::time::Instant,
     disk_driven: Instant,
 }
@@ -184,6 +186,7 @@ impl GlommioHost {
             spread: None,
             moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
+            has_slept: false,
             turn_began: parts.clock.monotonic(),
             disk_driven: Instant::now(),
         })

@@ -38,6 +38,11 @@ impl Moderation {
         self.waits_off == 0
     }
 
+    /// As [`Moderation::begin`] if that would refuse a pause. Otherwise it returns false, and the wait has not begun.
+    pub(crate) fn skips_pause(&mut self) -> bool {
+        self.waits_off > 1 && !self.begin()
+    }
+
     /// A pause has gathered so many events.
     pub(crate) fn gathered(&mut self, events: usize) {
         if events >= WORTHWHILE_EVENTS {

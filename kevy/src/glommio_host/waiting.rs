@@ -1,6 +1,7 @@
 //! How a shard's host waits: it polls, pauses or sleeps, and keeps operations on files going meanwhile.
 
 use super::disk_thread::DiskThread;
+use super::moderation::Moderation;
 use super::spin::Spin;
 use super::syncer::Syncer;
 use super::{GlommioHost, LONGEST_PARK, executor, moderation};
@@ -15,6 +16,8 @@ const DISK_INTERVAL: Duration = Duration::from_micros(200);
 const DISK_SHARE: u32 = 16;
 /// How long it waits for that at most.
 const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
+/// A wait that is over sooner has found work without sleeping.
+const SHORTEST_SLEEP: Duration = Duration::from_micros(15);
 /// How often the mesh is looked at for each look at the poller, which is a system call.
 const MESH_LOOKS_PER_SPIN: u32 = 8;
 
@@ -62,6 +65,13 @@ impl GlommioHost {
         patience: Patience,
         events: &mut Vec<Event>,
     ) -> io::Result<()> {
+        if let Some(now) = self.sleeps_at_once(patience) {
+            self.end_work(now);
+            self.park(patience.deadline - now, events).await?;
+            self.begin_work(self.clock.monotonic());
+            self.has_slept = self.turn_began - now >= SHORTEST_SLEEP;
+            return Ok(());
+        }
         let has_work = self.collect(Duration::ZERO, events)? || patience.none;
         let mut now = self.clock.monotonic();
         self.end_work(now);
@@ -70,7 +80,24 @@ impl GlommioHost {
             now = self.clock.monotonic();
         }
         self.begin_work(now);
+        self.has_slept = !has_work;
         Ok(())
+    }
+
+    /// The time, if the shard would neither poll nor pause and probably has to sleep. A look at the poller before that would be one
+    /// more system call for every wake-up, on a core that others need.
+    #[inline]
+    fn sleeps_at_once(&mut self, patience: Patience) -> Option<kevy_proto::time::Instant> {
+        if !self.has_slept || patience.none || !self.contention.was_contended(self.turn_began.nanos)
+        {
+            return None;
+        }
+        let now = self.clock.monotonic();
+        let sleeps = patience.deadline > now
+            && !self.outstanding.any()
+            && self.contention.is_contended(now.nanos)
+            && self.moderation.as_mut().is_none_or(Moderation::skips_pause);
+        sleeps.then_some(now)
     }
 
     /// Polls, pauses or sleeps until there is something to do.
@@ -163,7 +190,8 @@ impl GlommioHost {
         let timeout = timeout.min(LONGEST_PARK);
         self.mesh.doorbell().flag().announce();
         let woken = if self.mesh.has_messages() {
-            Ok(true)
+            // The shard counts on each wait to look at the connections.
+            self.collect(Duration::ZERO, events)
         } else if self.outstanding.any() {
             self.park_in_glommio(timeout, events).await
         } else {
