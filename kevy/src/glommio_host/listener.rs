@@ -7,14 +7,17 @@ use rustix::net::{SocketAddrAny, SocketFlags, acceptfrom_with, getsockname};
 use socket2::{Socket, TcpKeepalive};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A socket that is bound and listens, without blocking.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Listener {
-    socket: OwnedFd,
+    socket: Arc<OwnedFd>,
     door: Door,
     address: ListenAddress,
+    /// Set if shard 0 accepts from it while this shard is inactive.
+    shared_by: Option<usize>,
 }
 
 /// Where a [`Listener`] listens.
@@ -31,6 +34,20 @@ impl std::fmt::Display for ListenAddress {
         match self {
             Self::Tcp(address) => write!(f, "{address}"),
             Self::Unix(path) => write!(f, "{}", path.display()),
+        }
+    }
+}
+
+/// Gives shard 0 the other shards' listeners of the main port too. The kernel spreads connections over all of them, and would wake
+/// an inactive shard for each of its own.
+pub(crate) fn share_with_first(by_shard: &mut [Vec<Listener>]) {
+    let Some((first, others)) = by_shard.split_first_mut() else {
+        return;
+    };
+    for (shard, listeners) in (1..).zip(others) {
+        for listener in listeners.iter_mut().filter(|of| of.door == Door::Main) {
+            listener.shared_by = Some(shard);
+            first.push(listener.clone());
         }
     }
 }
@@ -52,10 +69,16 @@ impl Listener {
     /// Wraps a socket that listens at `address` and does not block.
     pub(crate) fn new(socket: OwnedFd, door: Door, address: ListenAddress) -> Self {
         Self {
-            socket,
+            socket: Arc::new(socket),
             door,
             address,
+            shared_by: None,
         }
+    }
+
+    /// The shard whose listener this is, if shard 0 has it too.
+    pub(super) fn shared_by(&self) -> Option<usize> {
+        self.shared_by
     }
 
     /// Which door this is.

@@ -98,6 +98,8 @@ pub(crate) struct Network {
     poll: Poll,
     ready: Events,
     listeners: Vec<Listener>,
+    /// For each of them, whether the poller has it.
+    is_watched: Vec<bool>,
     /// Listeners that may have more to accept although no edge will tell.
     unfinished_listeners: Vec<usize>,
     accept_again_at: Option<Instant>,
@@ -137,16 +139,10 @@ impl Network {
         let has_peers = listeners
             .iter()
             .any(|listener| !listener.door().is_for_clients());
-        for (index, listener) in listeners.iter().enumerate() {
-            poll.registry().register(
-                &mut SourceFd(&listener.socket().as_raw_fd()),
-                Token(FIRST_LISTENER + index),
-                Interest::READABLE,
-            )?;
-        }
-        Ok(Self {
+        let mut network = Self {
             poll,
             ready: Events::with_capacity(EVENTS_PER_LOOK),
+            is_watched: vec![false; listeners.len()],
             unfinished_listeners: Vec::with_capacity(listeners.len()),
             listeners,
             accept_again_at: None,
@@ -163,7 +159,9 @@ impl Network {
             connecting,
             reserve: Reserve::new(shards, has_peers),
             read_ahead: ReadAhead::default(),
-        })
+        };
+        network.watch_listeners()?;
+        Ok(network)
     }
 
     /// Begins a turn: the slots closed in the last one can be used again.

@@ -5,6 +5,7 @@ use crate::glommio_host::adaptation::Gauge;
 use crate::glommio_host::balance::Balancer;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
+use crate::glommio_host::listener::share_with_first;
 use crate::glommio_host::mesh::{Doorbell, MeshPort};
 use crate::glommio_host::network::ConnectionCount;
 use crate::glommio_host::runtime::Running;
@@ -48,9 +49,10 @@ pub(super) fn seats(
     common: &Common,
     plan: &Plan,
     (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<Poll>),
-    listeners: ListenersByShard,
+    mut listeners: ListenersByShard,
     doorbells: &Arc<[Doorbell]>,
 ) -> Vec<Seat> {
+    share_with_first(&mut listeners);
     let clock = HostClock::start();
     let count = ConnectionCount::default();
     let accepting = usize::from(settings.accepting_shards());

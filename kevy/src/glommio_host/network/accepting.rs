@@ -1,10 +1,13 @@
 //! Accepts connections, within the limits of a turn and of the process's descriptors.
 
 use super::super::listener::Accepted;
-use super::{Arrival, Network};
+use super::{Arrival, FIRST_LISTENER, Network};
 use kevy_node::host::{Door, Event, Peer};
+use mio::unix::SourceFd;
+use mio::{Interest, Token};
 use rustix::fd::AsRawFd;
 use rustix::io::Errno;
+use std::io;
 use std::time::{Duration, Instant};
 
 /// Connections that one listener accepts before others have their turn.
@@ -13,6 +16,26 @@ const ACCEPTS_PER_LOOK: usize = 512;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Network {
+    /// Gives the poller the listeners that this shard accepts from now. It reports the connections that already wait at a new one.
+    pub(super) fn watch_listeners(&mut self) -> io::Result<()> {
+        let all = self.listeners.iter().zip(&mut self.is_watched);
+        for (index, (listener, is_watched)) in all.enumerate() {
+            let is_ours = match listener.shared_by().zip(self.balancer.as_ref()) {
+                Some((owner, balancer)) => balancer.is_target(owner) == (owner == balancer.own()),
+                None => true,
+            };
+            let source = &mut SourceFd(&listener.socket().as_raw_fd());
+            if is_ours && !*is_watched {
+                let token = Token(FIRST_LISTENER + index);
+                (self.poll.registry()).register(source, token, Interest::READABLE)?;
+            } else if *is_watched && !is_ours {
+                self.poll.registry().deregister(source)?;
+            }
+            *is_watched = is_ours;
+        }
+        Ok(())
+    }
+
     pub(super) fn resume_accepting(&mut self, events: &mut Vec<Event>) {
         if self.unfinished_listeners.is_empty() {
             return;

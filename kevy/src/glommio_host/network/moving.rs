@@ -12,7 +12,7 @@ const CALL_BYTES: usize = 512;
 /// A connection moves if it exceeds what is left of a transfer by at most this factor. At 2 the move would only mirror the imbalance.
 const OVERSHOOT: f64 = 1.5;
 
-/// An inactive shard asks its connections to move once in so many periods.
+/// Once in so many periods a shard repeats what follows from being active or not.
 const PERIODS_PER_RETRY: u32 = 8;
 
 /// A connection on its way to a shard.
@@ -72,8 +72,8 @@ impl Network {
     pub(crate) fn set_period(&mut self, period: u32) {
         let before = std::mem::replace(&mut self.period, period);
         // A connection may have arrived just after this shard became inactive, or have found the other shard's inbox full.
-        if period / PERIODS_PER_RETRY != before / PERIODS_PER_RETRY && self.is_inactive() {
-            self.ask_all_to_move();
+        if period / PERIODS_PER_RETRY != before / PERIODS_PER_RETRY {
+            self.take_role(false);
         }
     }
 
@@ -82,8 +82,20 @@ impl Network {
         if let Some(balancer) = &mut self.balancer {
             balancer.set_targets(count);
         }
-        if evens_out || self.is_inactive() {
-            self.ask_all_to_move();
+        self.take_role(evens_out);
+    }
+
+    /// Does what follows from this shard being active or not.
+    #[cold]
+    fn take_role(&mut self, evens_out: bool) {
+        if let Err(error) = self.watch_listeners() {
+            tracing::warn!("Registering a listener: {error}; trying again");
+        }
+        let is_inactive = (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()));
+        if evens_out || is_inactive {
+            for slot in self.movable().map(|(slot, _)| slot).collect::<Vec<_>>() {
+                self.ask_to_move(slot, Destination::Emptiest);
+            }
         }
     }
 
@@ -164,16 +176,6 @@ impl Network {
                 self.insert(slot, connection);
             }
         }
-    }
-
-    fn ask_all_to_move(&mut self) {
-        for slot in self.movable().map(|(slot, _)| slot).collect::<Vec<_>>() {
-            self.ask_to_move(slot, Destination::Emptiest);
-        }
-    }
-
-    fn is_inactive(&self) -> bool {
-        (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()))
     }
 
     fn ask_to_move(&mut self, slot: Slot, destination: Destination) {
