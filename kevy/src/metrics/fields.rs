@@ -14,7 +14,7 @@ pub(super) struct Field(
 pub(super) const PROCESS: &[Field] = &[
     Field("uptime_in_seconds", "uptime_seconds", 1.0, "Time since the shards started."),
     Field("connected_clients", "connected_clients", 1.0, "Client connections."),
-    Field("active_shards", "active_shards", 1.0, "Shards that serve the clients of the main port. The others sleep."),
+    Field("active_shards", "active_shards", 1.0, "Shards that work for the clients of the main port. The others sleep."),
     Field("connection_moves", "connection_moves_total", 1.0, "Times that a connection has moved to another shard."),
     Field("maxclients", "max_clients", 1.0, "The setting maxclients."),
     Field("blocked_clients", "blocked_clients", 1.0, "Clients that wait in a blocking command or a pause."),

@@ -33,18 +33,21 @@ fn spread(connection: &mut Connection) -> [String; 2] {
 fn idle_clients_share_one_shard_unless_the_setting_spreads_them_over_those_that_accept() {
     let server = Spec::threads(4).accept_shards(3).start();
     let mut all: Vec<_> = (0..30).map(|_| server.connect()).collect();
-    let ids: Vec<_> = all.iter_mut().map(|of| of.run("CLIENT ID")).collect();
+    let identity = |connection: &mut Connection| {
+        let line = connection.run("CLIENT INFO").text();
+        line[..line.find(" name=").unwrap()].to_owned()
+    };
+    let before: Vec<_> = all.iter_mut().map(identity).collect();
     await_clients(&mut all[0], |clients| clients == [30, 0, 0, 0]);
 
     all[0].run("CONFIG SET adaptive-shards no");
     await_clients(&mut all[0], |clients| clients == [10, 10, 10, 0]);
     assert_eq!(spread(&mut all[0]), ["4", "fixed"]);
+    assert_eq!(all.iter_mut().map(identity).collect::<Vec<_>>(), before);
 
     all[0].run("CONFIG SET adaptive-shards yes");
     await_clients(&mut all[0], |clients| clients == [30, 0, 0, 0]);
-    for (connection, id) in all.iter_mut().zip(ids) {
-        assert_eq!(connection.run("CLIENT ID"), id);
-    }
+    assert_eq!(all.iter_mut().map(identity).collect::<Vec<_>>(), before);
 }
 
 #[test]
@@ -53,7 +56,7 @@ fn a_blocked_client_moves_once_it_is_served_and_a_shard_port_keeps_its_client() 
     let (mut direct, mut operator) = (server.connect_shard(1), server.connect());
     let mut waiters: Vec<_> = (0..4).map(|_| server.connect()).collect();
     for waiter in &mut waiters {
-        waiter.send(b"BLPOP queue 0\r\n").unwrap();
+        waiter.send(b"BLPOP queue 0\r\nBLPOP other 0\r\n").unwrap();
     }
     poll(|| (info(&mut operator, "clients", "blocked_clients") == "4").then_some(())).unwrap();
     operator.run("CONFIG SET adaptive-shards yes");

@@ -136,7 +136,7 @@ impl Shard {
         } else if let Some(slot) = self.clients.poll_overflowing() {
             self.close_if_overflowing(slot);
         } else if let Some(slot) = self.clients.poll_resumed() {
-            self.resume(slot);
+            self.resume_unblocked(slot);
         } else {
             return (self.has_due_batches() && self.advance_batches())
                 || self.relay_reply()
@@ -185,6 +185,17 @@ impl Shard {
             session.state = State::Open;
             self.resume(slot);
         }
+    }
+
+    /// A session that is to move yields first, since its next request may block it again.
+    fn resume_unblocked(&mut self, slot: Slot) {
+        if let Some(mut session) = self.clients.take_session(slot) {
+            if session.is_leaving && session.state == State::Open {
+                self.end_slice(&mut session);
+            }
+            self.clients.put_session(session);
+        }
+        self.resume(slot);
     }
 
     /// Goes on with the requests of a session that waited.

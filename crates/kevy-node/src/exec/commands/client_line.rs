@@ -29,7 +29,8 @@ impl Shard {
             session.id,
             session.peer.address,
             session.peer.local_address,
-            session.slot.0,
+            // The node knows no descriptors. The id is unique as they are, and stays when the session moves.
+            session.id,
             String::from_utf8_lossy(&client.name),
         );
         let subscribed = &session.subscribed;
