@@ -2,6 +2,7 @@
 
 use super::{bulks, connect, others, start};
 use kevy_tests::members::Members;
+use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 
@@ -168,6 +169,43 @@ fn a_failover_is_published_and_the_old_primary_closes_its_connections() {
             .error()
             .starts_with("NOGOODSLAVE")
     );
+}
+
+#[test]
+fn questions_for_the_primary_wait_for_the_end_of_a_hand_over() {
+    let (members, old) = start("");
+    let new = others(old)[0];
+    // The hand-over cannot end while its target is stopped and lacks a write.
+    members.signal(new, Signal::STOP);
+    members.write(old, "SET second 1");
+    let mut operator = members.connect(old);
+    let failover = format!("FAILOVER TO 127.0.0.1 {}\r\n", members.port(new));
+    operator.send(failover.as_bytes()).unwrap();
+    members.await_reply(old, "INFO replication", |reply| {
+        reply.text().contains("waiting-for-sync")
+    });
+    let questions = [
+        "get-master-addr-by-name mymaster",
+        "master mymaster",
+        "masters",
+    ];
+    let mut askers = questions.map(|question| {
+        let mut asker = members.connect(old);
+        asker
+            .send(format!("SENTINEL {question}\r\n").as_bytes())
+            .unwrap();
+        asker
+    });
+    members.await_reply(old, "CLIENT LIST", |reply| {
+        reply.text().matches("cmd=sentinel|").count() == questions.len()
+    });
+    members.signal(new, Signal::CONT);
+    let [named, master, masters] = askers.each_mut().map(|asker| asker.read().unwrap());
+    assert_eq!(named, address(members.port(new)));
+    for instances in [Reply::Array(vec![master]), masters] {
+        assert_eq!(listed(&instances), [(members.port(new), "master".into())]);
+    }
+    assert_eq!(operator.read().unwrap(), Reply::ok());
 }
 
 #[test]

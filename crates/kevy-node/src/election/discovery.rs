@@ -77,6 +77,7 @@ impl Elector {
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
             is_editing: false,
+            is_handing_over: self.is_handing_over || self.is_opening(),
             removed: membership
                 .others()
                 .filter(is_removed)

@@ -66,8 +66,11 @@ impl Change {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Group, Status};
+    use super::super::{Group, SUCCESSOR_WAIT, Status};
     use kevy_config::Settings;
+    use kevy_proto::time::Instant;
+
+    const START: Instant = Instant { nanos: 0 };
 
     fn group() -> Group {
         let mut settings = Settings::default();
@@ -87,11 +90,11 @@ mod tests {
     #[test]
     fn a_failover_is_published_once_the_successor_is_known() {
         let group = group();
-        group.update(&status(Some(2), 0b111), &[]);
-        let lost = group.update(&status(None, 0b011), &[]);
+        group.update(&status(Some(2), 0b111), &[], START);
+        let lost = group.update(&status(None, 0b011), &[], START);
         assert_eq!(lost.events("m"), [("+sdown", "master m h3 6".into())]);
         assert_eq!(group.view().master().port, 6);
-        let elected = group.update(&status(Some(1), 0b011), &[]);
+        let elected = group.update(&status(Some(1), 0b011), &[], START);
         let expected = [
             ("+switch-master", "m h3 6 ::1 4".into()),
             ("+slave", "slave h1:2 h1 2 @ m ::1 4".into()),
@@ -102,9 +105,30 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_awaits_the_successor_of_a_primary_that_is_still_up_for_a_limited_time() {
+        let (group, late) = (group(), START + SUCCESSOR_WAIT);
+        let awaits = |primary, up, now| {
+            group.update(&status(primary, up), &[], now);
+            group.view().awaits_successor(now)
+        };
+        assert!(!awaits(None, 0b111, START), "no primary was ever known");
+        assert!(!awaits(Some(2), 0b111, START));
+        assert!(awaits(None, 0b111, START));
+        assert!(!awaits(None, 0b101, late), "other news prolongs no wait");
+        assert!(!awaits(Some(1), 0b111, late));
+        assert!(!awaits(None, 0b101, late), "the primary is down");
+        assert!(!awaits(Some(0), 0b111, late));
+        assert!(!awaits(None, 0b111, late), "this member is fenced");
+    }
+
+    #[test]
     fn a_primary_is_deposed_by_a_successor_and_not_by_a_lost_lease() {
         let group = group();
-        let deposes = |primary| group.update(&status(primary, 0b111), &[]).is_deposition();
+        let deposes = |primary| {
+            group
+                .update(&status(primary, 0b111), &[], START)
+                .is_deposition()
+        };
         let steps = [Some(0), None, Some(0), None, Some(1), Some(2)].map(deposes);
         assert_eq!(steps, [false, false, false, false, true, false]);
     }

@@ -11,12 +11,16 @@ use kevy_elect::Membership;
 use kevy_proto::election::{Announcement, NodeId};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
+use kevy_proto::time::Instant;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a requested handover may take.
 pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long questions for the primary wait in each phase of a hand-over: while it catches its successor up, and until that leads.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) const NOT_PRIMARY: &str = "ERR FAILOVER is not valid when server is a replica.";
 pub(crate) const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover already in progress");
@@ -58,6 +62,8 @@ pub(crate) struct Status {
     pub(crate) removed: u32,
     /// Some member has other prefixes in `scopes`, or none.
     pub(crate) is_editing: bool,
+    /// This member is giving the primary's role away, or taking it up.
+    pub(crate) is_handing_over: bool,
     /// Counts the changes of announcements.
     pub(crate) announcements: u64,
 }
@@ -107,6 +113,8 @@ pub(crate) struct GroupView {
     /// This member has been the primary in this run.
     has_led: bool,
     is_editing: bool,
+    /// Until when clients that ask for the primary wait for a new one.
+    awaits_successor_until: Option<Instant>,
 }
 
 impl GroupView {
@@ -131,6 +139,11 @@ impl GroupView {
     /// The primary, or during an election the last one that this run has known.
     pub(crate) fn last_primary(&self) -> Option<&MemberView> {
         self.last_primary.map(|index| &self.members[index])
+    }
+
+    /// Whether [`GroupView::master`] is about to be replaced, so that a client which was sent there would find a replica.
+    pub(crate) fn awaits_successor(&self, now: Instant) -> bool {
+        self.awaits_successor_until.is_some_and(|until| now < until)
     }
 
     /// Whether cluster clients may still take this member for the primary.
@@ -193,6 +206,7 @@ impl Group {
             last_primary: None,
             has_led: false,
             is_editing: false,
+            awaits_successor_until: None,
         };
         let group = Self {
             own: own_announcement(settings, shards),
@@ -201,7 +215,7 @@ impl Group {
             view: RwLock::new(Arc::new(view)),
             membership,
         };
-        let first = group.next_view(&Status::default(), &[]);
+        let first = group.next_view(&Status::default(), &[], Instant::default());
         *group.view.write() = Arc::new(first);
         group
     }
@@ -211,13 +225,23 @@ impl Group {
     }
 
     /// Takes a new status, with what each member has announced.
-    pub(crate) fn update(&self, status: &Status, announced: &[Option<Announcement>]) -> Change {
-        let after = Arc::new(self.next_view(status, announced));
+    pub(crate) fn update(
+        &self,
+        status: &Status,
+        announced: &[Option<Announcement>],
+        now: Instant,
+    ) -> Change {
+        let after = Arc::new(self.next_view(status, announced, now));
         let before = std::mem::replace(&mut *self.view.write(), Arc::clone(&after));
         Change::new(before, after)
     }
 
-    fn next_view(&self, status: &Status, announced: &[Option<Announcement>]) -> GroupView {
+    fn next_view(
+        &self,
+        status: &Status,
+        announced: &[Option<Announcement>],
+        now: Instant,
+    ) -> GroupView {
         let before = self.view();
         let members = self.membership.members().iter().enumerate();
         let members = members.map(|(index, member)| {
@@ -241,7 +265,16 @@ impl Group {
                 shard_port_base: base.unwrap_or(usual_base),
             }
         });
+        // A former primary that is down needs no wait: its clients fail to connect, and ask again.
+        let has_stepped_down = |last: usize| last != before.own && status.up & (1 << last) != 0;
+        let awaits_successor = status.is_handing_over
+            || status.primary.is_none() && before.last_primary.is_some_and(has_stepped_down);
+        let same_phase_until = before
+            .awaits_successor_until
+            .filter(|_| status.primary == before.primary);
         GroupView {
+            awaits_successor_until: awaits_successor
+                .then(|| same_phase_until.unwrap_or(now + SUCCESSOR_WAIT)),
             members: members.collect(),
             own: before.own,
             epoch: status.primary.map_or(before.epoch, |_| status.epoch),

@@ -17,6 +17,10 @@ impl Shard {
             (None, Some(scoping)) => scoping.group_status(now),
             (None, None) => None,
         };
+        let status = status.map(|mut status| {
+            status.is_handing_over |= self.is_giving_role_away(status.primary.is_some());
+            status
+        });
         let status = status.filter(|status| *status != self.lifecycle.group_status);
         let (Some(status), Some(group)) = (status, &self.shared.group) else {
             return;
@@ -28,7 +32,7 @@ impl Shard {
             Some(control) => control.state().discovery().heard(),
             None => self.elector().map_or(&[][..], Elector::announcements),
         };
-        let change = group.update(&status, announced);
+        let change = group.update(&status, announced, now);
         self.lifecycle.group_status = status;
         for (channel, message) in change.events(&self.env.settings().cluster.service_name) {
             self.clients
@@ -42,6 +46,21 @@ impl Shard {
         } else if change.is_promotion() && self.env.elects() {
             tracing::info!("Closing client connections, so that clients see the new role");
             self.broadcast_control(ControlMessage::DisconnectClients);
+        }
+    }
+
+    /// Whether this member's writes wait for a successor. Once a primary is known, they may also wait for its replicas.
+    fn is_giving_role_away(&self, has_primary: bool) -> bool {
+        let now = self.env.now().monotonic;
+        match &self.scopes {
+            Some(scoping) => {
+                scoping.has_waits(now) && (!has_primary || scoping.failover_state().is_some())
+            }
+            None if has_primary => {
+                let replication = self.replication.as_ref();
+                replication.is_some_and(|of| of.failover_state().is_some())
+            }
+            None => self.clients.has_failover_pause(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Sessions that meet a store which a claim has closed *park*. Their shard then queues a shared claim on every store, in the order of
 //! their numbers as all claimants do, and runs them once it has all. So neither side starves.
 //!
-//! Sessions that meet a store which a slow command holds, or a scope that changes its writer, try again after a moment.
+//! Sessions that meet a store which a slow command holds, or a scope that changes its writer, try again after a moment. So do
+//! those that ask for the primary during a hand-over.
 
 use crate::base::Slot;
 use crate::clients::{Asker, Session, State};
@@ -19,6 +20,9 @@ use std::time::Duration;
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// How often they try such a scope, beside each change of the view.
 const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often they look for the new primary.
+const SUCCESSOR_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The sessions of one shard that wait for any store to open.
 #[derive(Debug, Default)]
@@ -133,6 +137,24 @@ impl Shard {
         }
         self.park_for(session, SCOPE_RETRY_INTERVAL);
         true
+    }
+
+    /// Lets the session wait if it asks for a primary that is being replaced, and returns true.
+    #[cold]
+    pub(super) fn wait_for_successor(&mut self, session: &mut Session, found: Found) -> bool {
+        let name = self.commands.all()[found.index].full_name;
+        let (group, now) = (self.shared.group.as_ref(), self.env.now().monotonic);
+        let must_wait = matches!(
+            name,
+            "sentinel|get-master-addr-by-name" | "sentinel|master" | "sentinel|masters"
+        ) && session.queue.is_none()
+            && group.is_some_and(|group| group.view().awaits_successor(now));
+        if must_wait {
+            // The change of role closes all connections but those whose last command was `SENTINEL`.
+            session.client.last_command = name;
+            self.park_for(session, SUCCESSOR_RETRY_INTERVAL);
+        }
+        must_wait
     }
 
     pub(crate) fn retry_stalled_soon(&mut self) {

@@ -53,7 +53,9 @@ impl Shard {
         if self.scopes.is_some() && self.wait_for_scope(session, found, args) {
             return Next::Wait;
         }
-        if matches!(found.handler, Handler::Node(_)) && self.wait_for_barrier(session, found, args)
+        if let Handler::Node(command) = found.handler
+            && (self.wait_for_barrier(session, found, args)
+                || command.group == "sentinel" && self.wait_for_successor(session, found))
         {
             return Next::Wait;
         }

@@ -202,7 +202,7 @@ fn write_list(session: &Session, reply: &mut BytesMut, instances: &[Fields]) -> 
 }
 
 /// During an election it names the last primary, because some clients take null for an unknown name. A fenced primary replies null
-/// in place of its own address, so that the client asks another member.
+/// in place of its own address, so that the client asks another member. During a hand-over the request has waited for the successor.
 fn master_address(
     shard: &mut Shard,
     session: &mut Session,
