@@ -266,3 +266,20 @@ fn slots_of_keys_are_told() {
         Reply::Array(vec![Reply::bulk("foo")])
     );
 }
+
+#[test]
+fn with_node_local_only_the_owner_of_a_slot_counts_and_lists_its_keys() {
+    let spec = Spec::threads(2).cluster();
+    let server = spec.arg("--cluster-node-local").arg("yes").start();
+    // The key b is in slot 3300, which belongs to shard 0.
+    assert_eq!(server.connect().run("SET b 1"), Reply::ok());
+    for (mut client, keys) in [
+        (server.connect(), vec![Reply::bulk("b")]),
+        (server.connect_shard(0), vec![Reply::bulk("b")]),
+        (server.connect_shard(1), vec![]),
+    ] {
+        let count = client.run("CLUSTER COUNTKEYSINSLOT 3300");
+        assert_eq!(count, Reply::Integer(keys.len() as i64));
+        assert_eq!(client.run("CLUSTER GETKEYSINSLOT 3300 9").items(), keys);
+    }
+}

@@ -3,6 +3,7 @@
 mod topology;
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help, integer, ok, text};
+use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
@@ -226,6 +227,11 @@ impl Shard {
         }
     }
 
+    /// Whether the session's port stands for a node that does not own the slot. Tools take any node with keys in a slot for its owner.
+    fn is_foreign_slot(&self, session: &Session, slot: u16) -> bool {
+        self.is_node_local(session) && session.peer.door != Door::Shard(self.env.map().owner(slot))
+    }
+
     /// The mode as `HELLO` and `INFO` say it.
     pub(super) fn mode(&self, is_sentinel: bool) -> &'static str {
         if is_sentinel {
@@ -266,26 +272,34 @@ fn slot_argument(arg: &[u8]) -> Result<u16, ErrorReply> {
 
 fn count_keys_in_slot(
     shard: &mut Shard,
-    _: &mut Session,
+    session: &mut Session,
     args: Args<'_>,
-    _: &mut BytesMut,
+    reply: &mut BytesMut,
 ) -> Answered {
     shard.require_cluster()?;
     let slot = slot_argument(args.at(2))?;
+    if shard.is_foreign_slot(session, slot) {
+        Encoder::new(reply, session.client.version).integer(0);
+        return Ok(Outcome::Replied);
+    }
     let finish = Finish::new(|_, _, answers, reply| reply.length(Answer::total(&answers)));
     Ok(Outcome::Ask(Query::CountKeys(slot), finish))
 }
 
 fn get_keys_in_slot(
     shard: &mut Shard,
-    _: &mut Session,
+    session: &mut Session,
     args: Args<'_>,
-    _: &mut BytesMut,
+    reply: &mut BytesMut,
 ) -> Answered {
     shard.require_cluster()?;
     let slot = slot_argument(args.at(2))?;
     let limit = usize::try_from(integer(args.at(3))?)
         .map_err(|_| ErrorReply::text("ERR Invalid number of keys"))?;
+    if shard.is_foreign_slot(session, slot) {
+        Encoder::new(reply, session.client.version).array(0);
+        return Ok(Outcome::Replied);
+    }
     let finish = Finish::new(|_, _, answers, reply| {
         // Only the owner of the slot has any.
         let keys: Vec<Vec<u8>> = answers.into_iter().flat_map(Answer::keys).collect();
