@@ -21,6 +21,9 @@ const READ_TIMEOUT: Duration = Duration::from_mins(1);
 /// In the refusal of a member that has only some of its group's scopes.
 const LACKS_SCOPE: &str = "has no complete copy of scope";
 
+/// In the refusal of a server that may lack its primary's latest writes.
+const IS_STALE: &str = "--allow-stale";
+
 type Stream = BufReader<Box<dyn Connection>>;
 
 /// Which server to back up, and where to.
@@ -34,6 +37,9 @@ pub(crate) struct Backup {
     /// Who is to load the file. It matters only if fields of hashes expire, which each writes in its own way
     #[arg(long, value_enum, default_value_t)]
     target: Target,
+    /// Take the data of a server that may be behind, such as a replica whose link to its primary is down
+    #[arg(long)]
+    allow_stale: bool,
 }
 
 impl Backup {
@@ -60,10 +66,25 @@ impl Backup {
         }
     }
 
+    /// As [`ask_for_file`]. Stale data is asked for only after a refusal, so that there is a warning, and older servers work.
+    fn begin(&self, server: &Endpoint, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
+        match ask_for_file(server, self.target, more) {
+            Err(error) if self.allow_stale && error.to_string().contains(IS_STALE) => {
+                eprintln!("kevy: warning: the data of {server} may be stale");
+                ask_for_file(
+                    server,
+                    self.target,
+                    &[more, &["rdb-stale", "allowed"]].concat(),
+                )
+            }
+            begun => begun,
+        }
+    }
+
     /// Writes the file to `out`, and returns its size.
     fn receive(&self, out: &mut dyn Write) -> Result<u64, TransferError> {
         let fault = server_fault(&self.server);
-        let (mut server, mark) = match begin(&self.server, self.target, &[]) {
+        let (mut server, mark) = match self.begin(&self.server, &[]) {
             Err(error) if error.to_string().contains(LACKS_SCOPE) => {
                 return scopes::gather(self, out);
             }
@@ -103,7 +124,7 @@ fn connect(server: &Endpoint) -> io::Result<Stream> {
 }
 
 /// Asks for the file, with `more` options of `REPLCONF`. Returns the connection, and the mark that will end the file.
-fn begin(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
+fn ask_for_file(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
     let mut server = connect(server)?;
     let mut options = vec!["REPLCONF", "capa", "eof", "rdb-only", "1"];
     options.extend(more);

@@ -38,7 +38,7 @@ pub(super) async fn back_up(play: Rc<Play>, client: u32) -> Result<(), Failure> 
 pub(crate) async fn fetch(node: &str) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect((node, MAIN_PORT)).await.ok()?;
     // The last request ends the connection after a refusal.
-    let requests = b"REPLCONF capa eof rdb-only 1\r\nSYNC\r\nQUIT\r\n";
+    let requests = b"REPLCONF capa eof rdb-only 1 rdb-stale allowed\r\nSYNC\r\nQUIT\r\n";
     stream.write_all(requests).await.ok()?;
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).await.ok()?;

@@ -4,7 +4,7 @@
 //! had of it at the file's moment. A first, empty file of each member tells whom to ask. The chosen members then send their files
 //! at the same time, and the records of their scopes are copied into one.
 
-use super::{Backup, PIECE_BYTES, Stream, begin, connect, server_fault};
+use super::{Backup, PIECE_BYTES, Stream, connect, server_fault};
 use crate::endpoint::{Endpoint, call, unexpected};
 use crate::export::Target;
 use crate::glommio_host::clock::HostClock;
@@ -80,8 +80,7 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
 /// Begins the files that hold every scope once. Also returns the function libraries of all members that answer.
 fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferError> {
     let fault = server_fault(&backup.server);
-    let probe =
-        |server: &Endpoint| Part::open(server, backup.target, &["rdb-filter-only", "functions"]);
+    let probe = |server: &Endpoint| Part::open(server, backup, &["rdb-filter-only", "functions"]);
     let mut probes = vec![probe(&backup.server).map_err(fault)?];
     let mut silent = String::new();
     for server in members(&backup.server).map_err(fault)? {
@@ -106,7 +105,7 @@ fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferErro
     let mut parts = Vec::new();
     for (probe, wanted) in probes.iter().zip(wanted).filter(|(_, of)| !of.is_empty()) {
         let fault = server_fault(&probe.server);
-        let part = Part::open(&probe.server, backup.target, &[]).map_err(fault)?;
+        let part = Part::open(&probe.server, backup, &[]).map_err(fault)?;
         let has = |prefix: &Vec<u8>| part.holdings.get(prefix) > Some(&Holding::Nothing);
         if !(part.holdings.keys().eq(probe.holdings.keys()) && wanted.iter().all(has)) {
             return Err(fault(io::Error::other(
@@ -165,8 +164,8 @@ fn shown(prefix: &[u8]) -> String {
 
 impl Part {
     /// Asks for the file, and reads up to its first key.
-    fn open(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<Self> {
-        let (stream, _) = begin(server, target, &[&["rdb-scopes", "listed"], more].concat())?;
+    fn open(server: &Endpoint, backup: &Backup, more: &[&str]) -> io::Result<Self> {
+        let (stream, _) = backup.begin(server, &[&["rdb-scopes", "listed"], more].concat())?;
         let mut part = Self {
             server: server.clone(),
             stream,

@@ -4,6 +4,7 @@ use super::{directory, kevy, succeeds, text};
 use kevy_tests::clients::{succeed, tool};
 use kevy_tests::connection::Connection;
 use kevy_tests::contents::{assert_same, fill, run, state};
+use kevy_tests::members::Members;
 use kevy_tests::ports::free_ports;
 use kevy_tests::process::poll;
 use kevy_tests::replicas::{Node, await_same};
@@ -159,6 +160,49 @@ fn a_replica_without_a_copy_sends_no_empty_backup() {
     let mut client = replica.connect();
     run(&mut client, "REPLCONF capa eof rdb-only 1");
     assert!(client.run("SYNC").error().starts_with("NOMASTERLINK"));
+}
+
+/// Waits until a backup is refused for `reason`, and returns the backup that `--allow-stale` then makes.
+fn stale_backup(port: u16, reason: &str) -> TempDir {
+    let files = directory();
+    let (port, path) = (port.to_string(), files.path().join("dump.rdb"));
+    let command = ["backup", "--port", &port, "--rdb", &text(&path)];
+    let refused = poll(|| {
+        _ = fs::remove_file(&path);
+        Some(kevy(&command)).filter(|ended| ended.stderr.contains(reason))
+    });
+    assert_eq!(refused.expect("a refusal").code, Some(1));
+    assert!(!path.exists());
+    let allowed = kevy(&[&command[..], &["--allow-stale"]].concat());
+    assert!(
+        allowed.code == Some(0) && allowed.stderr.contains("may be stale"),
+        "{allowed:?}"
+    );
+    files
+}
+
+#[test]
+fn a_replica_whose_link_is_down_is_backed_up_only_on_request() {
+    let mut primary = Node::primary(2, "");
+    let replica = Node::replica_of(&primary, "");
+    run(&mut primary.connect(), "SET k v");
+    await_same(&primary, &replica);
+    primary.kill();
+    let files = stale_backup(replica.port(), "its link to the primary is down");
+    assert_eq!(in_redis(files).connect().run("GET k"), Reply::bulk("v"));
+    primary.start_again();
+    replica.await_info("master_link_status", "up");
+    by_kevy(replica.port());
+}
+
+#[test]
+fn a_primary_without_a_majority_is_backed_up_only_on_request() {
+    let mut members = Members::start(3, 1, "");
+    members.write_everywhere("SET k v");
+    let primary = members.primary();
+    (1..3).for_each(|step| members.kill((primary + step) % 3));
+    let files = stale_backup(members.port(primary), "no link to a majority");
+    assert_eq!(in_redis(files).connect().run("GET k"), Reply::bulk("v"));
 }
 
 #[test]

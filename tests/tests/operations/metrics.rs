@@ -3,9 +3,10 @@
 use super::{ANY_PORT, await_response, metrics_port, try_get};
 use kevy_tests::clients::{succeed, tool};
 use kevy_tests::members::Members;
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::{Server, Spec, run_kevy};
+use kevy_tests::server::{Redis, Server, Spec, run_kevy};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use std::net::TcpStream;
 use std::process::Command;
 
@@ -103,6 +104,58 @@ fn the_primary_probe_follows_a_failover_and_fails_without_a_majority() {
     }
     await_response(ports[new], "/primary", 503, "");
     await_response(ports[new], "/healthz", 200, "ok");
+}
+
+#[test]
+fn a_follower_is_not_ready_while_its_disk_is_full() {
+    let members = Members::start(3, 1, ANY_PORT);
+    let primary = members.primary();
+    let follower = (primary + 1) % 3;
+    let port = metrics_port(&members.words(follower));
+    await_response(port, "/readyz", 200, "ok");
+    let limit_files = |current| {
+        let pid = Pid::from_raw(members.pid(follower) as i32);
+        prlimit(
+            pid,
+            Resource::Fsize,
+            Rlimit {
+                current,
+                maximum: None,
+            },
+        )
+        .unwrap();
+    };
+    limit_files(Some(0));
+    members.write(primary, "SET k v");
+    await_response(port, "/readyz", 503, "cannot apply writes");
+    await_response(port, "/healthz", 200, "ok");
+    limit_files(None);
+    await_response(port, "/readyz", 200, "ok");
+}
+
+#[test]
+fn a_follower_whose_link_to_redis_has_stopped_is_not_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--databases", "32", "--repl-diskless-sync-delay", "0"];
+    let redis = Redis::start_in(directory, &flags);
+    let (server, port) = start(Spec::threads(2).durable());
+    let follow = format!("REPLICAOF 127.0.0.1 {}", redis.port());
+    let mut client = server.connect();
+    assert_eq!(client.run(&follow), Reply::ok());
+    let is_up = || {
+        client
+            .run("INFO replication")
+            .text()
+            .contains("master_link_status:up")
+            .then_some(())
+    };
+    poll(is_up).expect("the link comes up");
+    await_response(port, "/readyz", 200, "ok");
+    let mut writer = redis.connect();
+    for line in ["SELECT 31", "SET k v"] {
+        assert_eq!(writer.run(line), Reply::ok());
+    }
+    await_response(port, "/readyz", 503, "its link has stopped");
 }
 
 #[test]

@@ -141,6 +141,8 @@ pub(crate) struct SyncWish {
     pub(crate) is_for_valkey: bool,
     /// It takes the file of a member that lacks scopes, if the file says which.
     pub(crate) selects_scopes: bool,
+    /// It takes the file of a server that may lack its primary's latest writes.
+    pub(crate) allows_stale: bool,
     pub(crate) is_sending: bool,
     /// It has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,

@@ -89,7 +89,7 @@ use publications::{Relaying, Shown};
 use redis::{Redis, SharedRedis};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use target::Target;
 
@@ -179,6 +179,8 @@ pub(crate) struct SharedStreams {
 struct StreamStatus {
     /// When it last had everything, in nanoseconds of the monotonic clock; 0 if it never had.
     current_at: AtomicU64,
+    /// It follows a primary, and the stream flows.
+    is_linked: AtomicBool,
     /// The files that it has pinned last for a checkpoint.
     image: Mutex<Option<ShardImage>>,
     shown: Mutex<Shown>,

@@ -170,6 +170,11 @@ impl Replication {
             && self.redis_upstream().is_some_and(is_it)
     }
 
+    /// On shard 0: whether the link has stopped at something that this node cannot apply.
+    pub(crate) fn has_halted_link(&self) -> bool {
+        self.psync().is_some_and(Psync::is_halted)
+    }
+
     /// On shard 0: whether a snapshot is replacing the keys, or has replaced only some.
     pub(super) fn lacks_redis_snapshot(&self) -> bool {
         self.redis.as_ref().is_some_and(|redis| {

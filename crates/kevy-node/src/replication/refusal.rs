@@ -4,6 +4,7 @@ use super::{Replication, Role};
 use crate::base::{Env, Lease};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
+use kevy_replicate::psync::Psync;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -76,7 +77,14 @@ impl Replication {
         self.is_replica() && shards.any(|of| of.current_at.load(Ordering::Relaxed) == 0)
     }
 
-    /// Tells the other shards when this one last had everything.
+    /// Whether some shard gets no writes from the primary that this node follows.
+    pub(crate) fn is_link_down(&self) -> bool {
+        let mut shards = self.shared.by_shard.iter();
+        (self.is_replica() || self.follows_redis())
+            && !shards.all(|of| of.is_linked.load(Ordering::Relaxed))
+    }
+
+    /// Tells the other shards when this one last had everything, and whether its link is up.
     pub(crate) fn publish_staleness(&mut self, env: &Env) {
         let now = env.now().monotonic;
         let nanos = self.following().map_or(u64::MAX, |_| {
@@ -84,9 +92,15 @@ impl Replication {
                 now.nanos.saturating_sub(staleness.as_nanos() as u64)
             })
         });
-        self.shared.by_shard[env.id().index()]
-            .current_at
-            .store(nanos, Ordering::Relaxed);
+        let is_linked = if self.follows_redis() {
+            // Only shard 0 has a link to a Redis.
+            self.psync().is_none_or(Psync::is_streaming)
+        } else {
+            self.sink().is_some_and(|sink| sink.status(now).up)
+        };
+        let status = &self.shared.by_shard[env.id().index()];
+        status.current_at.store(nanos, Ordering::Relaxed);
+        status.is_linked.store(is_linked, Ordering::Relaxed);
         self.is_incomplete = self.is_incomplete && self.was_never_current();
     }
 

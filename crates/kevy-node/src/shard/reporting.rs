@@ -112,6 +112,10 @@ impl Shard {
             Some(Some((_, true))) | None => self.write_refusal().map(|error| error.to_string()),
         };
         let not_ready = self.read_refusal().map(|error| error.to_string());
+        let not_ready = not_ready.or_else(|| {
+            let fault = self.follower_fault()?;
+            Some(format!("this follower cannot apply writes: {fault}"))
+        });
         Health {
             not_ready: not_ready.or_else(|| (!*has_joined).then(|| "waiting for a primary".into())),
             not_primary,

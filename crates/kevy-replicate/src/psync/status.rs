@@ -79,6 +79,12 @@ impl Psync {
         status
     }
 
+    /// Whether the link is up, and the snapshot is behind it.
+    #[doc(hidden)]
+    pub fn is_streaming(&self) -> bool {
+        matches!(self.state, State::Streaming(_))
+    }
+
     /// How long ago the last bytes came behind which nothing was left to apply; `None` if that was never so.
     pub fn staleness(&self, now: Instant) -> Option<Duration> {
         self.fresh_at.map(|at| now.saturating_since(at))

@@ -2,6 +2,7 @@
 
 use crate::base::Lease;
 use crate::election::ElectionState;
+use crate::group::Group;
 use crate::replication::{NOREPLICAS, Replication};
 use crate::shard::Shard;
 use crate::store::Admission;
@@ -84,6 +85,23 @@ impl Shard {
     /// The same, or it is still loading and may.
     pub(in crate::exec) fn may_follow_redis(&self) -> bool {
         self.follows_redis() || self.durability.is_starting() && self.env.starts_as_replica()
+    }
+
+    /// Why this node cannot apply the writes of the nodes that it follows, if it cannot.
+    pub(crate) fn follower_fault(&self) -> Option<&'static str> {
+        let follows_scopes = || {
+            let view = self.shared.group.as_ref().map(Group::view);
+            self.env.has_scopes() && view.is_some_and(|view| view.members().len() > 1)
+        };
+        let is_follower = self.is_replica() || self.may_follow_redis() || follows_scopes();
+        if is_follower && (self.env.is_sick() || self.durability.log_fault(&self.env).is_some()) {
+            return Some("its disk is full, failing or hung, or a command is stuck");
+        }
+        let is_halted = self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::has_halted_link);
+        is_halted.then_some("its link has stopped, as master_link_error in INFO explains")
     }
 
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.

@@ -5,6 +5,7 @@ mod psync;
 use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
+use crate::group::Group;
 use crate::replication::Replication;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -102,7 +103,8 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
                 wish.is_for_valkey = is(value, "valkey");
             }
             b"rdb-scopes" if is(value, "listed") => wish.selects_scopes = true,
-            b"rdb-target" | b"rdb-scopes" => return Err(ErrorReply::Syntax),
+            b"rdb-stale" if is(value, "allowed") => wish.allows_stale = true,
+            b"rdb-target" | b"rdb-scopes" | b"rdb-stale" => return Err(ErrorReply::Syntax),
             _ => {
                 let before = "ERR Unrecognized REPLCONF option: ";
                 return Err(ErrorReply::quoting(before, option, ""));
@@ -118,8 +120,13 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
     if !wish.knows_mark || !wish.is_for_backup {
         return Err(ONLY_BACKUPS);
     }
-    if let Some(error) =
-        refusal_of_listener(session).or_else(|| shard.refusal_of_backup(wish.selects_scopes))
+    if let Some(error) = refusal_of_listener(session)
+        .or_else(|| shard.refusal_of_backup(wish.selects_scopes))
+        .or_else(|| {
+            shard
+                .refusal_of_stale_backup()
+                .filter(|_| !wish.allows_stale)
+        })
     {
         return Err(error);
     }
@@ -165,6 +172,40 @@ impl Shard {
             })
             .or(is_full.then_some(too_many))
             .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
+    }
+
+    /// Nothing in a file would tell that it lacks the writes of hours. `kevy backup` recognizes this error by the name of its flag.
+    fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
+        let is_link_down = self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::is_link_down);
+        let reason = self
+            .follower_fault()
+            .or(is_link_down.then_some("its link to the primary is down"))
+            .or_else(|| {
+                self.is_cut_off()
+                    .then_some("it has no link to a majority of its group")
+            })?;
+        let text = format!(
+            "NOMASTERLINK this server's data may be stale: {reason}. Back up another server, or use kevy backup --allow-stale"
+        );
+        Some(ErrorReply::Other(text.into()))
+    }
+
+    /// Whether this member takes itself for a writer, although the others may have replaced it.
+    fn is_cut_off(&self) -> bool {
+        let Some(view) = self.shared.group.as_ref().map(Group::view) else {
+            return false;
+        };
+        if self.env.has_scopes() {
+            view.members().iter().filter(|member| member.is_up).count() < view.quorum()
+        } else {
+            !self.is_replica()
+                && view
+                    .primary()
+                    .is_none_or(|primary| primary.id != view.own().id)
+        }
     }
 
     /// The backup of a replica that has no data yet would pass for that of an empty primary.
