@@ -40,4 +40,4 @@ pub mod slot;
 pub mod time;
 
 /// The version of Redis whose commands kevy speaks; clients read it to know what they may use.
-pub const REDIS_VERSION: &str = "7.2.0";
+pub const REDIS_VERSION: &str = "7.4.0";

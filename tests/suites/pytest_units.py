@@ -59,7 +59,11 @@ class Suite:
 class RedisPy(Suite):
     folder = "redis"
     tests = "tests"
-    options = ("-m", "not redismod and not onlycluster and not replica and not ssl and not cp_integration")
+    options = (
+        "-m", "not redismod and not onlycluster and not replica and not ssl and not cp_integration",
+        # These classes need Sentinels and TLS, but carry no mark that says so.
+        "--deselect", "tests/test_cache.py::TestSentinelCache", "--deselect", "tests/test_cache.py::TestSSLCache",
+    )
     # Of modules, clusters, sentinels, TLS, several databases and of redis-py's own parts: no server takes part.
     left_out = (
         "bloom", "cluster", "credentials", "entraid", "json", "maint_notifications", "multidb", "search", "sentinel",

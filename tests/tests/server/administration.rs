@@ -187,3 +187,42 @@ fn a_rewrite_keeps_the_thread_count_of_a_flag() -> std::io::Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn version_7_4_is_reported_with_its_counts_of_watchers_and_subscribers() {
+    let server = Spec::threads(2).start();
+    let [mut client, mut watcher, mut subscriber] = [(); 3].map(|()| server.connect());
+    assert_eq!(client.run("HELLO").at("version").text(), "7.4.0");
+    let await_fields = |client: &mut kevy_tests::connection::Connection, fields: &str| {
+        let has_all = |info: &String| {
+            fields
+                .split(' ')
+                .all(|field| info.lines().any(|line| line == field))
+        };
+        let found = poll(|| Some(client.run("INFO").text()).filter(has_all));
+        assert!(found.is_some(), "{fields}: {}", client.run("INFO").text());
+    };
+    await_fields(
+        &mut client,
+        "redis_version:7.4.0 evicted_scripts:0 total_forks:0",
+    );
+    assert_eq!(watcher.run("WATCH a b c"), Reply::ok());
+    assert_eq!(client.run("WATCH a"), Reply::ok());
+    subscriber.run("SUBSCRIBE news");
+    assert!(
+        watcher
+            .run("CLIENT INFO")
+            .text()
+            .contains(" multi=-1 watch=3 qbuf=")
+    );
+    await_fields(
+        &mut client,
+        "pubsub_clients:1 watching_clients:2 total_watched_keys:3",
+    );
+    assert_eq!(watcher.run("UNWATCH"), Reply::ok());
+    subscriber.run("UNSUBSCRIBE");
+    await_fields(
+        &mut client,
+        "pubsub_clients:0 watching_clients:1 total_watched_keys:1",
+    );
+}

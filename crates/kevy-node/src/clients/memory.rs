@@ -40,6 +40,9 @@ pub(crate) struct Buffers {
     pub(crate) largest_input: usize,
     pub(crate) largest_output: usize,
     pub(crate) all: usize,
+    /// How many sessions have subscriptions, and how many watch keys.
+    pub(crate) subscribers: usize,
+    pub(crate) watchers: usize,
 }
 
 impl SharedMemory {
@@ -154,6 +157,8 @@ impl Clients {
                 largest_input: sum.largest_input.max(session.input_bytes()),
                 largest_output: sum.largest_output.max(session.replies.len_bytes()),
                 all: sum.all + session.memory_bytes(),
+                subscribers: sum.subscribers + usize::from(session.subscribed.any()),
+                watchers: sum.watchers + usize::from(!session.watched.is_empty()),
             })
     }
 

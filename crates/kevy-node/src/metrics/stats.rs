@@ -112,6 +112,12 @@ pub struct Stats {
     pub(crate) blocking_keys: (usize, usize),
     /// Filled in for a summary, too.
     pub(crate) databases: Vec<kevy_engine::keyspace::DatabaseSize>,
+    /// In a summary: sessions with subscriptions, sessions that watch keys, and watched keys that have not changed yet.
+    pub(crate) pubsub_clients: usize,
+    pub(crate) watching_clients: usize,
+    pub(crate) watched_keys: usize,
+    /// How many turns there were.
+    pub(crate) turns: u64,
     /// How long all turns took together.
     pub(crate) busy: Duration,
     /// For how long the oldest write that is not durable has waited, as of the last sample.
@@ -163,6 +169,10 @@ impl Stats {
             is_stale: true,
             blocking_keys: (0, 0),
             databases: Vec::new(),
+            pubsub_clients: 0,
+            watching_clients: 0,
+            watched_keys: 0,
+            turns: 0,
             busy: Duration::ZERO,
             sync_lag: Duration::ZERO,
             unsynced: None,
@@ -271,6 +281,9 @@ impl Stats {
             errors: std::mem::take(&mut copy.errors),
             blocking_keys: copy.blocking_keys,
             core: copy.core,
+            pubsub_clients: copy.pubsub_clients,
+            watching_clients: copy.watching_clients,
+            watched_keys: copy.watched_keys,
             databases: std::mem::take(&mut copy.databases),
             ..*self
         };

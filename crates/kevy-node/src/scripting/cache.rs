@@ -42,6 +42,8 @@ pub(crate) struct ScriptCache {
     kinds: [Arrivals; 2],
     arrivals: u64,
     flushes: u64,
+    /// How many scripts have made room for newer ones.
+    evictions: u64,
     /// Grows whenever a script is forgotten.
     version: u64,
 }
@@ -102,6 +104,7 @@ impl ScriptCache {
             && let Some(&oldest) = order.values().next().filter(|of| **of != digest)
         {
             self.version += 1;
+            self.evictions += 1;
             self.remove(&oldest);
         }
     }
@@ -118,9 +121,18 @@ impl ScriptCache {
     pub(crate) fn clear(&mut self) {
         *self = Self {
             flushes: self.flushes + 1,
+            evictions: self.evictions,
             version: self.version + 1,
             ..Self::default()
         };
+    }
+
+    pub(crate) fn evictions(&self) -> u64 {
+        self.evictions
+    }
+
+    pub(crate) fn reset_evictions(&mut self) {
+        self.evictions = 0;
     }
 
     pub(crate) fn version(&self) -> u64 {

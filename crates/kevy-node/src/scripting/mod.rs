@@ -185,6 +185,16 @@ impl Scripts {
         }
     }
 
+    /// How many scripts the cache of the process has dropped for lack of room.
+    pub(crate) fn evicted_scripts(&self) -> u64 {
+        self.shared.cache.read().evictions()
+    }
+
+    /// `CONFIG RESETSTAT`.
+    pub(crate) fn reset_stats(&self) {
+        self.shared.cache.write().reset_evictions();
+    }
+
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(!self.is_running, "a script runs within one turn");

@@ -277,6 +277,7 @@ impl Shard {
         let stats = self.metrics.stats();
         stats.longest_turn = stats.longest_turn.max(took);
         stats.busy += took;
+        stats.turns += 1;
         if let Some(log) = self.durability.log_mut() {
             log.note_turn(took);
         }

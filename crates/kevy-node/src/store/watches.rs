@@ -38,6 +38,11 @@ impl Watches {
         self.by_connection.is_empty()
     }
 
+    /// How many keys have a watcher that they have not hit yet.
+    pub(crate) fn key_count(&self) -> usize {
+        self.by_key.len()
+    }
+
     /// The connection does not watch the key yet.
     pub(crate) fn add(&mut self, connection: ConnectionId, key: KeyRef<'_>, exists: bool) {
         let watchers = &mut self.by_key.entry(key.owned()).or_default().watchers;

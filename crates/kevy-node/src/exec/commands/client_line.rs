@@ -43,7 +43,7 @@ impl Shard {
         let argument_bytes = asks.argument_bytes;
         let _ = write!(
             line,
-            " age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} multi={queued} qbuf={input} qbuf-free=0 \
+            " age={age} idle={idle} flags={flags} db={} sub={} psub={} ssub={} multi={queued} watch={} qbuf={input} qbuf-free=0 \
              argv-mem={argument_bytes} multi-mem={queued_bytes} rbs=0 rbp=0 obl={output} oll=0 omem={output} tot-mem={} events=r cmd={} \
              user=default redir={} \
              resp={} lib-name={} lib-ver={}",
@@ -51,6 +51,7 @@ impl Shard {
             subscribed.len(Topic::Channel),
             subscribed.len(Topic::Pattern),
             subscribed.len(Topic::ShardChannel),
+            session.watched.len(),
             session.memory_bytes() + asks.request_bytes + size_of::<Session>(),
             client.last_command,
             redirection(session),

@@ -185,6 +185,7 @@ fn rewrite_file(shard: &Shard) -> Result<(), ErrorReply> {
 fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     shard.metrics.reset_stats(&shard.env);
     shard.stores.lazy_free().reset_stats();
+    shard.scripts.reset_stats();
     for id in (0..shard.shards()).map(ShardId) {
         shard.stores.get(id).keyspace.reset_stats();
     }

@@ -56,6 +56,12 @@ const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
     }),
 ];
 
+/// Redis's counters of mechanisms that kevy does not have.
+const UNUSED_STATS: &str = "latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys active_defrag_hits \
+    active_defrag_misses active_defrag_key_hits active_defrag_key_misses total_active_defrag_time current_active_defrag_time \
+    io_threaded_reads_processed io_threaded_writes_processed reply_buffer_shrinks reply_buffer_expands acl_access_denied_auth \
+    acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel";
+
 /// `INFO [section ...]`.
 pub(super) fn info(
     _: &mut Shard,
@@ -173,6 +179,12 @@ fn lines(fields: &[(&str, String)]) -> String {
         })
 }
 
+/// A field with the value 0 for each of the `names`, which spaces separate.
+fn zeros(names: &str) -> String {
+    let fields = names.split(' ').map(|name| (name, "0".to_owned()));
+    lines(&fields.collect::<Vec<_>>())
+}
+
 fn server(shard: &Shard, total: &Total) -> String {
     let uptime = shard
         .env
@@ -251,7 +263,19 @@ fn clients(shard: &Shard, total: &Total) -> String {
                 "tracking_clients",
                 total.sum(|s| s.tracking_clients as u64).to_string(),
             ),
+            (
+                "pubsub_clients",
+                total.sum(|s| s.stats.pubsub_clients as u64).to_string(),
+            ),
+            (
+                "watching_clients",
+                total.sum(|s| s.stats.watching_clients as u64).to_string(),
+            ),
             ("clients_in_timeout_table", "0".to_owned()),
+            (
+                "total_watched_keys",
+                total.sum(|s| s.stats.watched_keys as u64).to_string(),
+            ),
             (
                 "total_blocking_keys",
                 total.sum(|s| s.stats.blocking_keys.0 as u64).to_string(),
@@ -334,7 +358,34 @@ fn stats(shard: &Shard, total: &Total) -> String {
             ("shard_foreign_parts", sum(|s| s.stats.foreign_parts)),
             ("shard_locks_held", sum(|s| s.claims as u64)),
         ],
-    ) + &stats_of_replication(total)
+    ) + &further_stats(shard, total)
+}
+
+fn further_stats(shard: &Shard, total: &Total) -> String {
+    let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
+    let work = lines(&[
+        (
+            "evicted_scripts",
+            shard.scripts.evicted_scripts().to_string(),
+        ),
+        ("eventloop_cycles", sum(|s| s.stats.turns)),
+        (
+            "eventloop_duration_sum",
+            sum(|s| s.stats.busy.as_micros() as u64),
+        ),
+        (
+            "eventloop_duration_cmd_sum",
+            sum(|s| {
+                s.stats
+                    .commands
+                    .iter()
+                    .map(|command| command.nanos)
+                    .sum::<u64>()
+                    / 1000
+            }),
+        ),
+    ]);
+    stats_of_replication(total) + &work + &zeros(UNUSED_STATS)
 }
 
 /// How replicas of this node began. Each shard has a stream of its own, and counts for itself.

@@ -92,6 +92,7 @@ pub(crate) struct StoreFigures {
     tracked_items: usize,
     tracked_prefixes: usize,
     blocking_keys: (usize, usize),
+    watched_keys: usize,
     databases: Vec<kevy_engine::keyspace::DatabaseSize>,
 }
 
@@ -109,6 +110,7 @@ impl StoreFigures {
             tracked_items: store.tracking.items(),
             tracked_prefixes: store.tracking.prefixes(),
             blocking_keys: store.waiters.key_counts(),
+            watched_keys: store.watches.key_count(),
             databases: store.keyspace.database_sizes(now),
         }
     }
@@ -124,6 +126,7 @@ impl StoreFigures {
         summary.tracked_items = self.tracked_items;
         summary.tracked_prefixes = self.tracked_prefixes;
         summary.stats.blocking_keys = self.blocking_keys;
+        summary.stats.watched_keys = self.watched_keys;
         summary.stats.databases.clone_from(&self.databases);
     }
 }
@@ -165,6 +168,8 @@ impl Shard {
             .unwrap_or_default();
         let mut stats = self.metrics.read_stats().clone();
         stats.blocking_keys = figures.blocking_keys;
+        stats.watched_keys = figures.watched_keys;
+        (stats.pubsub_clients, stats.watching_clients) = (buffers.subscribers, buffers.watchers);
         stats.databases = figures.databases;
         stats.core = self.env.spread().core;
         Summary {

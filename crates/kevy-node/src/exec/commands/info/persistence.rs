@@ -1,9 +1,12 @@
 //! `INFO persistence`: loading, snapshots, the log.
 
-use super::{Total, section};
+use super::{Total, section, zeros};
 use crate::durability::{SaveKind, SaveReport};
 use crate::shard::Shard;
 use std::time::Duration;
+
+/// Redis's figures of child processes, which kevy does not have.
+const FORK_FIELDS: &str = "current_cow_size_age rdb_last_cow_size aof_last_cow_size module_fork_in_progress module_fork_last_cow_size";
 
 /// The section.
 pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
@@ -13,7 +16,7 @@ pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     if !reports.is_empty() {
         fields.extend(file_fields(shard));
     }
-    section("Persistence", &fields)
+    section("Persistence", &fields) + &zeros(FORK_FIELDS)
 }
 
 type Fields = Vec<(&'static str, String)>;

@@ -1,8 +1,11 @@
 //! `INFO memory` and `INFO cpu`.
 
-use super::{Total, section};
+use super::{Total, section, zeros};
 use crate::shard::Shard;
 use kevy_config::eviction::TINY_LFU;
+
+/// Redis's figures of memory that kevy does not have. Its tables grow without a second copy.
+const UNUSED_MEMORY: &str = "allocator_muzzy mem_cluster_links mem_overhead_db_hashtable_rehashing";
 
 /// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
 /// counts.
@@ -68,6 +71,7 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ),
         ("mem_not_counted_for_evict", plain(uncounted)),
         ("mem_replication_backlog", plain(backlog)),
+        ("mem_total_replication_buffers", plain(backlog)),
         ("mem_clients_slaves", plain(0)),
         ("mem_clients_normal", plain(clients)),
         ("mem_aof_buffer", plain(0)),
@@ -76,7 +80,7 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("lazyfree_pending_objects", plain(lazy_free.pending())),
         ("lazyfreed_objects", plain(lazy_free.freed())),
     ];
-    section("Memory", &[&used_fields[..], &other_fields].concat())
+    section("Memory", &[&used_fields[..], &other_fields].concat()) + &zeros(UNUSED_MEMORY)
 }
 
 fn policy_name(shard: &Shard) -> &'static str {
