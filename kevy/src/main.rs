@@ -23,6 +23,7 @@ use cli::Task;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    startup::signals::emulate_default_action();
     let task = cli::task();
     // A server decides by the size of its heap.
     memory::allow_huge_pages(!matches!(task, Task::Serve(..)));

@@ -75,7 +75,7 @@ fn abort_on_panic() {
 }
 
 fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
-    signals::ignore_harmless().map_err(StartError::while_doing("ignore signals"))?;
+    signals::start().map_err(StartError::while_doing("listen for signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
     let directory = ServerDirectory::new(Path::new(&settings.server.dir), &startup.dbfilename);
@@ -260,8 +260,7 @@ fn run_shards(
     let plan = Plan::new(settings, &common.startup);
     let (polls, doorbells) =
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
-    signals::listen(Arc::clone(&doorbells))
-        .map_err(StartError::while_doing("listen for signals"))?;
+    signals::listen(Arc::clone(&doorbells));
     let ports = mesh::<Message>(&doorbells);
     let (bells, accepting) = (
         ports.iter().map(MeshPort::bell),

@@ -1,12 +1,13 @@
-//! SIGTERM and SIGINT: the first asks every shard to shut down, the second ends the process at once.
+//! SIGTERM and SIGINT: the first asks every shard to shut down, the second ends the process at once. So does the first before there
+//! are shards.
 
 use super::service_manager::{State, notify};
 use crate::glommio_host::mesh::Doorbell;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 
 /// Exit code after the second signal.
 const EXIT_INTERRUPTED: i32 = 1;
@@ -14,30 +15,45 @@ const EXIT_INTERRUPTED: i32 = 1;
 /// The doorbells of the shards that were started last.
 static CURRENT: Mutex<Option<Arc<[Doorbell]>>> = Mutex::new(None);
 
-/// Ignores SIGHUP, as Redis does, and SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` only fails.
+/// Whether SIGTERM and SIGINT still have to end the first process of a PID namespace.
+static HAS_DEFAULT_ACTION: LazyLock<Arc<AtomicBool>> =
+    LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+
+/// Lets SIGTERM and SIGINT end the process also if it is PID 1, for which Linux drops the signals that have no handler.
+pub(crate) fn emulate_default_action() {
+    for signal in [SIGTERM, SIGINT]
+        .into_iter()
+        .filter(|_| std::process::id() == 1)
+    {
+        let condition = Arc::clone(&HAS_DEFAULT_ACTION);
+        // Registering fails only for signals that cannot be caught.
+        _ = signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, condition);
+    }
+}
+
+/// The caller has registered its own handlers for SIGTERM and SIGINT.
+pub(crate) fn end_default_action() {
+    HAS_DEFAULT_ACTION.store(false, Ordering::SeqCst);
+}
+
+/// Handles a server's signals from now on. Ignores SIGHUP, as Redis does, and SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` only fails.
 ///
 /// # Errors
 /// As the system says.
-pub(crate) fn ignore_harmless() -> io::Result<()> {
+pub(crate) fn start() -> io::Result<()> {
     for signal in [SIGHUP, SIGXFSZ] {
         signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;
     }
-    Ok(())
+    start_thread().inspect(|()| end_default_action())
 }
 
 /// Passes signals to these shards from now on. A signal that their predecessors got carries over.
-///
-/// # Errors
-/// As the system says.
-pub(crate) fn listen(doorbells: Arc<[Doorbell]>) -> io::Result<()> {
+pub(crate) fn listen(doorbells: Arc<[Doorbell]>) {
     let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
-    match current.as_deref() {
-        None => start_thread()?,
-        Some(old) if is_signalled(old) => doorbells.iter().for_each(Doorbell::signal),
-        Some(_) => {}
+    if current.as_deref().is_some_and(is_signalled) {
+        doorbells.iter().for_each(Doorbell::signal);
     }
     *current = Some(doorbells);
-    Ok(())
 }
 
 fn start_thread() -> io::Result<()> {
@@ -52,7 +68,11 @@ fn start_thread() -> io::Result<()> {
             let mut byte = [0];
             while signals.read_exact(&mut byte).is_ok() {
                 let current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
-                let doorbells = current.as_deref().unwrap_or_default();
+                let Some(doorbells) = current.as_deref() else {
+                    // No write has been accepted, and the next start repeats an interrupted import.
+                    tracing::info!("Signal received during the start: exiting");
+                    std::process::exit(0);
+                };
                 if is_signalled(doorbells) {
                     tracing::warn!("Second signal: exiting at once");
                     std::process::exit(EXIT_INTERRUPTED);

@@ -51,6 +51,7 @@ pub(super) fn show(mut group: Group, interval: Duration) -> io::Result<()> {
     for signal in [SIGHUP, SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_signalled))?;
     }
+    crate::startup::signals::end_default_action();
     let (sender, rounds) = mpsc::sync_channel(1);
     std::thread::Builder::new().spawn(move || {
         while sender.send(group.sample()).is_ok() {

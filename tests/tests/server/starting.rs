@@ -1,6 +1,6 @@
 //! How kevy starts, refuses to start, and ends.
 
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Process, Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Spec, run_kevy};
 
@@ -165,4 +165,31 @@ fn sighup_is_ignored() {
     assert_eq!(server.connect().run("ECHO alive").text(), "alive");
     let (status, _) = server.stop(Signal::TERM);
     assert!(status.success(), "{status}");
+}
+
+#[test]
+fn a_signal_during_the_import_at_the_start_ends_it_cleanly() {
+    let directory = tempfile::tempdir().unwrap();
+    // Opening a pipe without a writer blocks, so the import never ends.
+    let mut fifo = std::process::Command::new("mkfifo");
+    fifo.arg(directory.path().join("dump.rdb"));
+    kevy_tests::clients::succeed(fifo);
+    let (ports, files) = (
+        kevy_tests::ports::free_ports(1),
+        tempfile::tempdir().unwrap(),
+    );
+    let mut command = kevy_tests::server::bare_kevy();
+    command.args([
+        "--threads",
+        "1",
+        "--port",
+        &ports.first().to_string(),
+        "--dir",
+    ]);
+    command.arg(directory.path());
+    let mut process = Process::spawn("kevy", command, files.path());
+    poll(|| std::net::TcpStream::connect(("127.0.0.1", ports.first())).ok())
+        .expect("the port is bound before the import");
+    process.signal(Signal::TERM);
+    assert_eq!(process.wait().code(), Some(0), "{}", process.words());
 }
