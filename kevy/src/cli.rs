@@ -15,7 +15,7 @@ use crate::top::{Status, Top};
 use clap::{Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
 use kevy_engine::glob;
-use kevy_node::settings::{ConfigFile, Configuration, Fault, Inputs, Origin};
+use kevy_node::settings::{ConfigFile, Configuration, Fault, Inputs, Origin, text};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -265,11 +265,14 @@ fn included_files(pattern: &str) -> Result<Vec<ConfigFile>, String> {
 
 fn read(path: &Path, origin: Origin) -> Result<ConfigFile, Fault> {
     let name = path.display().to_string();
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let size =
-        File::open(path).and_then(|file| file.take(CONFIG_MAX_BYTES + 1).read_to_string(&mut text));
+        File::open(path).and_then(|file| file.take(CONFIG_MAX_BYTES + 1).read_to_end(&mut bytes));
     match size {
-        Ok(size) if size as u64 <= CONFIG_MAX_BYTES => Ok(ConfigFile { name, text }),
+        Ok(size) if size as u64 <= CONFIG_MAX_BYTES => Ok(ConfigFile {
+            name,
+            text: text::decode(&bytes),
+        }),
         Ok(_) => Err(Fault::new(
             origin,
             format!("{name} is longer than {CONFIG_MAX_BYTES} bytes"),

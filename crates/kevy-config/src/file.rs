@@ -55,6 +55,11 @@ impl Draft {
             if lines.broken.contains(&line) {
                 continue;
             }
+            if !is_utf8(value.get_ref()) {
+                let problem = format!("the value of {} is not UTF-8", plain(key.get_ref()));
+                self.fault(lines.origin(line), problem, "save the file as UTF-8");
+                continue;
+            }
             match rows().find(|row| row.section() == section && row.key() == key.get_ref()) {
                 Some(row) => self.set_from_toml(row, value.get_ref(), lines.origin(line)),
                 None if self.set_startup_key(
@@ -114,6 +119,11 @@ impl Draft {
 }
 
 type Key<'a> = toml::Spanned<std::borrow::Cow<'a, str>>;
+
+fn is_utf8(value: &DeValue<'_>) -> bool {
+    let mut items = value.as_array().into_iter().flatten();
+    value.as_str().is_none_or(crate::text::was_utf8) && items.all(|item| is_utf8(item.get_ref()))
+}
 
 fn sections() -> impl Iterator<Item = &'static str> + Clone {
     directive::sections().map(|(name, _)| name)

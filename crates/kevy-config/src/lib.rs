@@ -68,6 +68,8 @@ pub mod replication;
 pub mod rewrite;
 pub mod save_points;
 pub mod sources;
+#[doc(hidden)]
+pub mod text;
 mod together;
 
 pub use configuration::{Configuration, DEFAULT_DATABASES, Include, Permission, Startup};

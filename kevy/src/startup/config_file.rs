@@ -1,5 +1,6 @@
 //! Replaces the configuration file (`CONFIG REWRITE`).
 
+use kevy_node::settings::text::{decode, encode};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -12,7 +13,7 @@ use std::path::Path;
 pub(crate) fn rewrite(path: &str, edit: &dyn Fn(&str) -> Result<String, String>) -> io::Result<()> {
     // Through a symbolic link the file it leads to is replaced, not the link.
     let path = fs::canonicalize(path)?;
-    let text = edit(&fs::read_to_string(&path)?).map_err(io::Error::other)?;
+    let text = edit(&decode(&fs::read(&path)?)).map_err(io::Error::other)?;
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     let written = replace(&path, &temporary, &text);
     if written.is_err() {
@@ -25,7 +26,7 @@ pub(crate) fn rewrite(path: &str, edit: &dyn Fn(&str) -> Result<String, String>)
 fn replace(path: &Path, temporary: &Path, text: &str) -> io::Result<()> {
     let mut file = File::create(temporary)?;
     file.set_permissions(fs::metadata(path)?.permissions())?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(&encode(text))?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
     kevy_log::fs::sync_directory(path.parent().unwrap_or(Path::new(".")))

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("redis.conf");
-    let text = "bind 127.0.0.1 -::1\nprotected-mode yes\ndaemonize yes\nlogfile /nowhere/log\nappendonly no\n";
+    let text = b"# Gr\xf6\xdfe\nbind 127.0.0.1 -::1\nprotected-mode yes\ndaemonize yes\nlogfile /nowhere/log\nappendonly no\n";
     std::fs::write(&path, text).unwrap();
     let spec = Spec::threads(2).durable().arg(&path);
     let server = spec.clone().start();
@@ -17,6 +17,7 @@ fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
     assert_eq!(client.run("SET k v"), Reply::ok());
     assert_eq!(client.run("CONFIG SET maxmemory 1gb"), Reply::ok());
     assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
+    assert!(std::fs::read(&path).unwrap().starts_with(text));
     let (_, data) = server.stop(Signal::TERM);
     let server = spec.start_in(data);
     let mut client = server.connect();

@@ -4,6 +4,7 @@ use super::{INCLUDE, takes_several_words};
 use crate::configuration::Include;
 use crate::fault::{Origin, plain, quoted};
 use crate::sources::{ConfigFile, Draft, Inputs};
+use crate::text::was_utf8;
 use kevy_proto::resp::{Decoded, Decoder};
 
 /// How many files may be included in all. It also ends a file that includes itself.
@@ -48,6 +49,9 @@ fn is_setting(trimmed: &str) -> bool {
 pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()> {
     if !is_setting(line.trim()) {
         return Ok(None);
+    }
+    if !was_utf8(line) {
+        return Err(());
     }
     // The leading space makes any line an inline request.
     let request = format!(" {}\n", line.trim());
