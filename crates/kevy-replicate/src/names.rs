@@ -1,6 +1,7 @@
 //! Host names, with the last good answer for each, so that a failover does not depend on a name server.
 //!
-//! A fresh answer is preferred, because a name may have moved. The last one stands in if the lookup fails or is slow.
+//! A fresh answer is preferred, because a name may have moved. The last one stands in if the lookup fails or is slow. A name that
+//! no longer exists is forgotten, because its address may have passed to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,6 +13,15 @@ use std::time::Duration;
 pub const LOOKUP_PATIENCE: Duration = Duration::from_millis(300);
 /// How many names a process remembers.
 const MAX_NAMES: usize = 4096;
+
+/// How glibc, musl and macOS word `EAI_NONAME` and `EAI_NODATA`. The standard library passes on only the text.
+const NO_SUCH_NAME: [&str; 5] = [
+    "Name or service not known",
+    "No address associated with hostname",
+    "Name does not resolve",
+    "Name has no usable address",
+    "nodename nor servname provided, or not known",
+];
 
 /// The last good answers. A process has one, behind the functions of this module.
 #[derive(Debug, Default)]
@@ -31,7 +41,7 @@ impl Names {
     /// Remembers what a lookup has `found`, or replaces its failure by the last good answer.
     ///
     /// # Errors
-    /// That failure, if the name was never found.
+    /// That failure, if the name was never found or no longer exists.
     pub fn settle(
         &mut self,
         host: &str,
@@ -45,6 +55,14 @@ impl Names {
                 }
                 self.known.insert(host.into(), addresses.clone());
                 Ok(addresses)
+            }
+            Err(error)
+                if NO_SUCH_NAME
+                    .iter()
+                    .any(|text| error.to_string().ends_with(text)) =>
+            {
+                self.known.remove(host);
+                Err(error)
             }
             failed => self.last_good(host, port).map_or(failed, Ok),
         }
@@ -64,7 +82,7 @@ pub fn last_good(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
 /// Asks the system, which may block for long.
 ///
 /// # Errors
-/// If that fails, and the name was never found.
+/// If that fails, and the name was never found or no longer exists.
 pub fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found = (host, port).to_socket_addrs().map(Iterator::collect);
     names().settle(host, port, found)
@@ -121,5 +139,24 @@ mod tests {
             assert_eq!(settle("member", 8, Ok(Vec::new())).unwrap(), at(last, 8));
         }
         assert_eq!(resolve("127.0.0.3", 9).unwrap(), at(3, 9));
+    }
+
+    #[test]
+    fn a_name_that_no_longer_exists_is_forgotten() {
+        let failure = |text| {
+            Err(io::Error::other(format!(
+                "failed to lookup address information: {text}"
+            )))
+        };
+        let (mut names, address) = (Names::default(), SocketAddr::from(([127, 0, 0, 1], 1)));
+        names.settle("pod", 1, Ok(vec![address])).unwrap();
+        let outage = "Temporary failure in name resolution";
+        assert_eq!(names.settle("pod", 1, failure(outage)).unwrap(), [address]);
+        assert!(
+            names
+                .settle("pod", 1, failure("Name or service not known"))
+                .is_err()
+        );
+        assert!(names.settle("pod", 1, failure(outage)).is_err());
     }
 }

@@ -153,7 +153,9 @@ impl Connecting {
             attempt.untried.push_back((address, FIRST_PATIENCE));
             return self.try_next(attempt, registry);
         }
-        if let Some(known) = split(address).and_then(|(host, port)| names::last_good(host, port)) {
+        if let Some(known) = split(address).and_then(|(host, port)| names::last_good(host, port))
+            && !kevy_node::replication::needs_fresh_address(number)
+        {
             attempt.stand_by(known);
         }
         match self.look_up(address, slot, number) {

@@ -72,8 +72,18 @@ impl Links {
 
     /// Which of the sink's connections this number stands for.
     fn link_of(&self, number: u64) -> Option<LinkId> {
-        (number >> 32 == self.sink).then_some(LinkId(number & u64::from(u32::MAX)))
+        ((number & !REDIS_LINK) >> 32 == self.sink).then_some(LinkId(number & u64::from(u32::MAX)))
     }
+}
+
+/// The number of a connection to a Redis has this bit and none above it.
+const REDIS_LINK: u64 = 1 << 56;
+
+/// Whether the connection with this number must wait for a slow name lookup in place of trying the name's last address. The name may
+/// be gone, and a Redis has no id by which a stranger at that address would be recognized.
+#[doc(hidden)]
+pub fn needs_fresh_address(number: u64) -> bool {
+    number >> 56 == 1
 }
 
 impl Link {
@@ -97,7 +107,8 @@ impl Link {
 impl Replication {
     /// Asks for a connection to `address`.
     pub(super) fn connect(&mut self, link: LinkId, address: String) {
-        let number = self.links.number_of(link);
+        let kind = if self.follows_redis() { REDIS_LINK } else { 0 };
+        let number = kind | self.links.number_of(link);
         self.links.connects.push_back((number, address));
     }
 

@@ -47,6 +47,8 @@ pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;
 pub(crate) use events::Notice;
 pub(crate) use links::Side;
+#[doc(hidden)]
+pub use links::needs_fresh_address;
 pub use node::{NodeMessage, ShardMessage};
 pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
