@@ -120,6 +120,7 @@ hold for flags and variables too.
 | `masterauth`, `masteruser` | are the password and the user for a Redis or Valkey that is followed; `primaryauth` and `primaryuser` mean the same. In `kevy.toml` they are keys of `[replication]`. `CONFIG SET` changes them for the next connection, and `CONFIG REWRITE` saves them |
 | `dbfilename`, `appenddirname`, `appendfilename` | name the files that the first start loads. With `appendonly no` only `dbfilename` counts. In `kevy.toml` they are the list `[persistence] redis_files` |
 | `include` | reads other files, at most 64; the last part of the path may have wildcards. So does the flag `--include`, which does not change the defaults. `CONFIG REWRITE` is refused with either |
+| `#@kevy directive value` | is a directive for kevy and a comment for Redis. `CONFIG REWRITE` writes in this form what Redis 7.0 does not know, so that Redis still starts with the file |
 | other directives of Redis and Valkey | are ignored, and listed in one warning. kevy stays in the foreground, logs to standard error, and writes no pid file |
 | an unknown directive, or a value that kevy does not have | is a fault |
 ";

@@ -1,8 +1,12 @@
 //! Starting with what a user of Redis has: a `redis.conf`, its flags, and clients that authenticate.
 
-use kevy_tests::process::Signal;
+use kevy_tests::clients::tool;
+use kevy_tests::connection::Connection;
+use kevy_tests::ports::free_ports;
+use kevy_tests::process::{Process, Signal, poll};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Redis, Spec, run_kevy};
+use std::process::Command;
 use tempfile::TempDir;
 
 #[test]
@@ -17,7 +21,11 @@ fn a_file_that_asks_only_for_snapshots_keeps_the_data_and_can_be_rewritten() {
     assert_eq!(client.run("SET k v"), Reply::ok());
     assert_eq!(client.run("CONFIG SET maxmemory 1gb"), Reply::ok());
     assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
-    assert!(std::fs::read(&path).unwrap().starts_with(text));
+    assert!(
+        std::fs::read(&path)
+            .unwrap()
+            .starts_with(b"# Gr\xf6\xdfe\n")
+    );
     let (_, data) = server.stop(Signal::TERM);
     let server = spec.start_in(data);
     let mut client = server.connect();
@@ -178,5 +186,52 @@ fn debug_is_refused_if_the_configuration_says_so() {
                 matches!(client.run(line), Reply::Error(text) if text.contains("not allowed"));
             assert_eq!(is_refused, !is_allowed, "{line}");
         }
+    }
+}
+
+#[test]
+fn redis_starts_with_a_file_in_which_every_live_setting_and_the_role_were_rewritten() {
+    let (source, directory) = (Redis::start(), TempDir::new().unwrap());
+    let path = directory.path().join("redis.conf");
+    std::fs::write(&path, "bind 127.0.0.1\nappendonly yes\n").unwrap();
+    let server = Spec::threads(3).durable().arg(&path).start();
+    let mut client = server.connect();
+    let settings = client.run("CONFIG GET *");
+    let mut changed = 0;
+    for [name, value] in settings.items().as_chunks().0 {
+        let (name, value) = (name.text(), value.text());
+        let other = match (&*name, &*value) {
+            ("appendonly", _) => continue,
+            ("maxmemory-policy", _) => "allkeys-tinylfu".into(),
+            (_, "yes") => "no".into(),
+            (_, "no") => "yes".into(),
+            _ => value
+                .parse()
+                .map_or(value, |number: i64| (number + 1).to_string()),
+        };
+        changed += usize::from(client.ask(&["CONFIG", "SET", &name, &other]) == Reply::ok());
+    }
+    assert!(changed > 50, "{changed}");
+    for (primary, role) in [
+        (format!("127.0.0.1 {}", source.port()), "slave"),
+        ("NO ONE".into(), "master"),
+    ] {
+        assert_eq!(client.run(&format!("REPLICAOF {primary}")), Reply::ok());
+        assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
+        let (ports, files) = (free_ports(1), TempDir::new().unwrap());
+        let mut command = Command::new(tool("redis-server"));
+        command
+            .arg(&path)
+            .args(["--port", &ports.first().to_string(), "--dir"])
+            .arg(files.path());
+        let mut redis = Process::spawn("redis", command, files.path());
+        let found = poll(|| {
+            assert!(redis.exited().is_none(), "{}", redis.words());
+            Connection::connect(ports.first())
+                .ok()?
+                .try_ask(&["ROLE"])
+                .ok()
+        });
+        assert_eq!(found.expect("Redis answers").items()[0].text(), role);
     }
 }

@@ -12,6 +12,9 @@ const MAX_INCLUDED_FILES: usize = 64;
 /// After so many faults the file is probably something else, and no further line is read.
 const MAX_FAULTS: usize = 50;
 
+/// What precedes a directive that Redis would refuse. Redis takes the line for a comment.
+pub(super) const KEVY_ONLY: &str = "#@kevy ";
+
 /// What Redis assumes where kevy's own default differs, and a client or an operator would notice.
 const REDIS_DEFAULTS: [(&str, &str); 5] = [
     ("port", "6379"),
@@ -24,7 +27,7 @@ const REDIS_DEFAULTS: [(&str, &str); 5] = [
 /// Whether the file is a `redis.conf`. Its first setting decides, since a TOML file may have any name.
 pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
     let name = file.name.rsplit('/').next().unwrap_or_default();
-    let mut lines = lines(&file.text).map(str::trim);
+    let mut lines = lines(&file.text).map(directive_of);
     match lines.find(|line| is_setting(line)) {
         _ if name.rsplit('.').next() == Some("toml") => false,
         None => matches!(name, "redis.conf" | "valkey.conf"),
@@ -41,20 +44,27 @@ pub(super) fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }
 
+/// The line without the space around it and without [`KEVY_ONLY`].
+fn directive_of(line: &str) -> &str {
+    let line = line.trim();
+    line.strip_prefix(KEVY_ONLY).map_or(line, str::trim_start)
+}
+
 fn is_setting(trimmed: &str) -> bool {
     !trimmed.is_empty() && !trimmed.starts_with('#')
 }
 
 /// The directive of a line in lower case, and its arguments. `Ok(None)` for a comment or an empty line.
 pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()> {
-    if !is_setting(line.trim()) {
+    let line = directive_of(line);
+    if !is_setting(line) {
         return Ok(None);
     }
     if !was_utf8(line) {
         return Err(());
     }
     // The leading space makes any line an inline request.
-    let request = format!(" {}\n", line.trim());
+    let request = format!(" {line}\n");
     let mut decoder = Decoder::default();
     let Ok(Decoded::Request { .. }) = decoder.decode(request.as_bytes()) else {
         return Err(());

@@ -1,11 +1,24 @@
-//! `CONFIG REWRITE` of a `redis.conf`: a setting that differs takes the place of its first line, or is appended.
+//! `CONFIG REWRITE` of a `redis.conf`: a setting that differs takes the place of its first line, or is appended. Redis must still
+//! start with the file, so what it does not know is written behind [`KEVY_ONLY`].
 
-use super::file::{lines, split_line};
+use super::file::{KEVY_ONLY, lines, split_line};
 use super::takes_several_words;
-use crate::Configuration;
 use crate::directive::{Row, rows};
+use crate::eviction::TINY_LFU;
+use crate::replication::CLIENT_PORT_SCHEME;
 use crate::rewrite::{must_write, resolved};
+use crate::{Configuration, ReplicationRole};
 use core::fmt::Write as _;
+
+/// The settings that Redis 7.0 has under the same name and with the same meaning.
+const IN_REDIS_7: &str = include_str!("in_redis_7.txt");
+/// Settings that need Redis 7.2, or with which a Redis needs a cluster around it.
+const IN_SOME_REDIS: [&str; 3] = [
+    "set-max-listpack-entries",
+    "set-max-listpack-value",
+    "cluster-enabled",
+];
+const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 
 /// As [`rewritten`](crate::rewrite::rewritten), without its last check.
 pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, String> {
@@ -17,9 +30,18 @@ pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, St
             || old.replication.role != new.replication.role);
     let mut text = text.to_owned();
     for row in rows() {
-        if must_write(row, wanted, &before) || may_lose_log && row.name() == "appendonly" {
-            text = with_row(&text, row, wanted);
+        if !(must_write(row, wanted, &before) || may_lose_log && row.name() == "appendonly") {
+            continue;
         }
+        text = if ROLE_NAMES.contains(&row.name()) {
+            with_role(&text, wanted)
+        } else {
+            with_lines(
+                &text,
+                &row.names().collect::<Vec<_>>(),
+                lines_of(row, wanted, &text),
+            )
+        };
     }
     Ok(text)
 }
@@ -53,34 +75,82 @@ fn name_of(line: &str) -> String {
     split_line(line).ok().flatten().unwrap_or_default().0
 }
 
-fn with_row(text: &str, row: Row, wanted: &Configuration) -> String {
-    let is_role = matches!(row.name(), "replication-role" | "replication-upstream");
-    let mut new = row.toml_text(wanted).map(|_| line_of(row, wanted));
-    let (old, mut lines) = (lines(text), Vec::new());
-    for line in old {
-        let name = name_of(line);
-        if name == row.name() || row.alias() == Some(&name) {
-            lines.extend(new.take());
-        } else if !(is_role && matches!(&*name, "replicaof" | "slaveof")) {
-            lines.push(line.to_owned());
+/// `text` with `new` in place of the lines of these names.
+fn with_lines(text: &str, names: &[&str], mut new: Vec<String>) -> String {
+    let mut kept = Vec::new();
+    for line in lines(text) {
+        if names.contains(&&*name_of(line)) {
+            kept.append(&mut new);
+        } else {
+            kept.push(line.to_owned());
         }
     }
-    lines.extend(new);
-    lines.join("\n") + "\n"
+    kept.append(&mut new);
+    kept.join("\n") + "\n"
 }
 
-fn line_of(row: Row, wanted: &Configuration) -> String {
-    let value = row.conf_text(wanted);
+/// `text` with the role and the upstream, which `replicaof` sets together.
+fn with_role(text: &str, wanted: &Configuration) -> String {
+    let replication = &wanted.settings.replication;
+    let upstream = replication.upstream.as_deref();
+    let by_client_port = upstream
+        .filter(|_| replication.role == ReplicationRole::Replica)
+        .and_then(|upstream| upstream.strip_prefix(CLIENT_PORT_SCHEME)?.rsplit_once(':'));
+    let new = if let Some((host, port)) = by_client_port {
+        let host = host.trim_matches(['[', ']']);
+        vec![format!("{} {port}", line_of("replicaof", host, false))]
+    } else {
+        let settings = [Some(replication.role.name()), upstream];
+        let named = ROLE_NAMES.into_iter().zip(settings);
+        named
+            .filter_map(|(name, value)| Some(KEVY_ONLY.to_owned() + &line_of(name, value?, false)))
+            .collect()
+    };
+    with_lines(
+        text,
+        &[&ROLE_NAMES[..], &["replicaof", "slaveof"]].concat(),
+        new,
+    )
+}
+
+/// The lines for a setting: what Redis can take of it, and then what only kevy can.
+fn lines_of(row: Row, wanted: &Configuration, text: &str) -> Vec<String> {
+    if row.toml_text(wanted).is_none() {
+        return Vec::new();
+    }
+    let (exact, may_have_spaces) = (row.conf_text(wanted), takes_several_words(row.name()));
+    let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name(), &exact, may_have_spaces);
+    // The Redis that a file was written for knows the directives that are in it.
+    let is_in_file =
+        |name: &str| lines(text).any(|line| !line.trim().starts_with('#') && name_of(line) == name);
+    let is_known = |name: &&str| {
+        IN_REDIS_7
+            .split_ascii_whitespace()
+            .any(|known| known == *name)
+            || IN_SOME_REDIS.contains(name) && is_in_file(name)
+    };
+    let Some(name) = row.names().find(is_known) else {
+        return vec![kevy_line];
+    };
+    let value = match row.redis_text(wanted, name) {
+        value if name == "maxmemory-policy" && value == TINY_LFU => "allkeys-lfu".into(),
+        value => value,
+    };
+    let mut new = vec![line_of(name, &value, may_have_spaces)];
+    new.extend((row.in_own_units(&value, name) != exact).then_some(kevy_line));
+    new
+}
+
+fn line_of(name: &str, value: &str, may_have_spaces: bool) -> String {
     let is_plain = |c: char| c.is_ascii_graphic() && !"\"'\\".contains(c);
-    let may_have_spaces = takes_several_words(row.name());
     if !value.is_empty()
         && value
             .chars()
             .all(|c| is_plain(c) || c == ' ' && may_have_spaces)
     {
-        return format!("{} {value}", row.name());
+        return format!("{name} {value}");
     }
     // The texts of settings hold no control characters, so these two escapes are enough.
     let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("{} \"{escaped}\"", row.name())
+    format!("{name} \"{escaped}\"")
 }

@@ -278,8 +278,8 @@ fn a_rewritten_file_keeps_its_comments_and_gives_the_settings() {
     (settings.replication.role, settings.replication.upstream) = (ReplicationRole::Primary, None);
     assert_eq!(
         rewritten(text, &settings).unwrap(),
-        "# cache\nsave \"\"\nlogfile x\nbusy-reply-threshold 8\ndir \"/a \\\"b\\\"\"\n\
-         appendonly yes\nreplication-role primary\nreplication-upstream \"\"\n"
+        "# cache\nsave \"\"\nlogfile x\n#@kevy replication-role primary\nbusy-reply-threshold 8\n\
+         dir \"/a \\\"b\\\"\"\nappendonly yes\n"
     );
     assert!(
         rewritten("include other.conf", &settings)
@@ -315,4 +315,38 @@ fn a_file_is_not_rewritten_if_a_flag_includes_others() {
             .unwrap_err()
             .contains("--include")
     );
+}
+
+#[test]
+fn a_rewrite_hides_from_redis_what_only_kevy_knows() {
+    let old = "appendonly yes\n";
+    for (setting, written) in [
+        ("replicaof ::1 7", "replicaof ::1 7"),
+        ("scrub-rate 5", "#@kevy scrub-rate 5"),
+        (
+            "set-max-listpack-value 5",
+            "#@kevy set-max-listpack-value 5",
+        ),
+        ("replication-buffer-size 5", "repl-backlog-size 5"),
+        ("min-replicas-max-lag-ms 2000", "min-replicas-max-lag 2"),
+        (
+            "min-replicas-max-lag-ms 1500",
+            "min-replicas-max-lag 2\n#@kevy min-replicas-max-lag-ms 1500",
+        ),
+        (
+            "maxmemory-policy allkeys-tinylfu",
+            "maxmemory-policy allkeys-lfu\n#@kevy maxmemory-policy allkeys-tinylfu",
+        ),
+        (
+            "replication-role replica\nreplication-upstream h:7",
+            "#@kevy replication-role replica\n#@kevy replication-upstream h:7",
+        ),
+    ] {
+        let wanted = read(&format!("{old}{setting}"));
+        let new = wanted.rewritten(old).unwrap();
+        assert_eq!(new, format!("{old}{written}\n"));
+        assert_eq!(wanted.rewritten(&new).unwrap(), new);
+        let restored = read(old).rewritten(&new).unwrap();
+        assert_eq!(read(&restored).settings, read(old).settings);
+    }
 }
