@@ -295,9 +295,56 @@ fn deadlines_of_fields_are_written_for_the_server_that_is_named() {
 }
 
 #[test]
+fn a_bare_sync_gets_the_file_behind_its_length() {
+    let server = Spec::threads(2).durable().start();
+    let mut client = server.connect();
+    open_accounts(&mut client);
+    client.send(b"SYNC\r\n").expect("it is connected");
+    let bytes = client.read_to_end().expect("a reply");
+    let start = bytes.windows(5).position(|word| word == b"REDIS");
+    let (header, file) = bytes.split_at(start.expect("a file"));
+    assert_eq!(header, format!("\n${}\r\n", file.len()).as_bytes());
+    let files = directory();
+    fs::write(files.path().join("dump.rdb"), file).expect("the directory is writable");
+    assert_balanced(&mut in_redis(files).connect());
+}
+
+#[test]
+fn a_cluster_backup_by_redis_cli_holds_each_key_once_also_if_the_files_are_large() {
+    let server = Spec::threads(2).cluster().start();
+    let mut client = server.connect();
+    add_ballast(&mut client, "a");
+    for limit in ["replica 0 0 0", "replica 1kb 0 0"] {
+        let set = ["CONFIG", "SET", "client-output-buffer-limit", limit];
+        assert_eq!(client.ask(&set), Reply::ok());
+        let (files, mut command) = (directory(), Command::new(tool("redis-cli")));
+        let seed = format!("127.0.0.1:{}", server.shard_port(0));
+        command
+            .args(["--cluster", "backup", &seed])
+            .arg(files.path());
+        succeed(command);
+        let paths = files
+            .path()
+            .read_dir()
+            .expect("it is there")
+            .flatten()
+            .map(|entry| entry.path());
+        let count_keys = |path| {
+            let copy = directory();
+            fs::copy(path, copy.path().join("dump.rdb")).expect("the directory is writable");
+            in_redis(copy).connect().run("DBSIZE").integer()
+        };
+        let dumps = paths.filter(|path| path.extension().is_some_and(|of| of == "rdb"));
+        let counts: Vec<i64> = dumps.map(count_keys).collect();
+        assert_eq!((counts.len(), counts.iter().sum()), (2, 2000), "{limit}");
+    }
+}
+
+#[test]
 fn who_wants_more_than_a_backup_is_refused() {
     let server = Spec::threads(1).start();
     let mut client = server.connect();
+    run(&mut client, "REPLCONF listening-port 6379");
     for (line, error) in [
         ("SYNC", "ERR SYNC serves only backups"),
         ("REPLCONF capa", "ERR syntax error"),

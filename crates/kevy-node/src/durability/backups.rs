@@ -24,10 +24,18 @@ pub(super) struct Backup {
     dump: Dump,
     /// What follows the last byte of the file.
     mark: String,
+    /// The file so far, while it is held back for a client that expects its length first.
+    held: Option<Held>,
     /// How much output the session had when it was last seen to read, and when that was.
     last_read: (usize, Instant),
     /// Counts it among those of the process.
     _seat: Arc<()>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    pieces: Vec<Bytes>,
+    bytes: u64,
 }
 
 impl Durability {
@@ -36,11 +44,17 @@ impl Durability {
         Arc::strong_count(&self.shared.backup_seats) <= BACKUPS_MAX
     }
 
-    /// From now on the session gets `dump`, as Redis sends a file whose length it does not know. Then it ends, unless it is a replica's.
+    /// From now on the session gets `dump`, between two marks if it knows those. Then it ends, unless it is a replica's.
     pub(crate) fn begin_backup(&mut self, env: &mut Env, session: &mut Session, dump: Dump) {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
-        let header = format!("$EOF:{mark}\r\n");
+        let held = (!session.sync.knows_mark).then(Held::default);
+        // Clients skip the empty line. It waits at the reply gate, and so keeps the file behind it from leaving early.
+        let header = if held.is_some() {
+            "\n".into()
+        } else {
+            header_with(&mark)
+        };
         session.replies.push(BytesMut::from(header.as_bytes()));
         session.state = State::Blocked;
         session.sync.is_sending = true;
@@ -50,6 +64,7 @@ impl Durability {
             slot: session.slot,
             dump,
             mark,
+            held,
             last_read: (0, env.now().monotonic),
             _seat: Arc::clone(&self.shared.backup_seats),
         });
@@ -95,6 +110,10 @@ impl Durability {
     }
 }
 
+fn header_with(mark: &str) -> String {
+    format!("$EOF:{mark}\r\n")
+}
+
 fn has_room(session: &Session) -> bool {
     session.replies.len_bytes() < WAITING_BYTES
 }
@@ -118,7 +137,7 @@ impl Backup {
             let bytes = self.dump.advance(env, stores).map_err(|Outrun| {
                 "the client reads more slowly than keys change. Read faster, or raise the class replica of client_output_buffer_limit"
             })?;
-            session.replies.push(Bytes::from(bytes).into());
+            self.send(env, session, bytes.into());
         } else if session.replies.len_bytes() == before {
             let is_patient = now < since + STALL_MAX;
             return is_patient
@@ -134,5 +153,30 @@ impl Backup {
             }
         }
         Ok(())
+    }
+
+    /// Passes the next piece of the file on. A file that is held back leaves behind its length once it is complete. If it outgrows the
+    /// hard limit of the class `replica`, it leaves between marks after all, which `redis-cli` understands without having asked.
+    fn send(&mut self, env: &Env, session: &mut Session, piece: Bytes) {
+        let Some(mut held) = self.held.take() else {
+            return session.replies.push(piece.into());
+        };
+        held.bytes += piece.len() as u64;
+        held.pieces
+            .extend(Some(piece).filter(|piece| !piece.is_empty()));
+        let limits = &env.settings().server.client_output_buffer_limit;
+        let header = if self.dump.is_complete() {
+            self.mark.clear();
+            format!("${}\r\n", held.bytes)
+        } else if (1..held.bytes).contains(&limits.replica.hard_bytes) {
+            header_with(&self.mark)
+        } else {
+            self.held = Some(held);
+            return;
+        };
+        session.replies.push(header.as_bytes().into());
+        for piece in held.pieces {
+            session.replies.push(piece.into());
+        }
     }
 }

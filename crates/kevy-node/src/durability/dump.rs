@@ -27,6 +27,8 @@ const REST: Duration = Duration::from_millis(5);
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DumpOptions {
     pub(crate) omits_keys: bool,
+    /// The keys of the other shards are left out.
+    pub(crate) only_shard: Option<ShardId>,
     /// Deadlines of hash fields are written as Valkey does it.
     pub(crate) is_for_valkey: bool,
     /// How many bytes may be written ahead of the walk in all stores together; 0: as many as the keys take.
@@ -59,7 +61,9 @@ impl Dump {
         scripts: &mut Scripts,
         options: DumpOptions,
     ) -> Self {
-        let ids: Vec<_> = env.all_shards().filter(|_| !options.omits_keys).collect();
+        let is_wanted =
+            |id: &ShardId| !options.omits_keys && options.only_shard.is_none_or(|only| only == *id);
+        let ids: Vec<_> = env.all_shards().filter(is_wanted).collect();
         let (mut has_field_deadlines, mut sizes) = (false, BTreeMap::<_, (u64, u64)>::new());
         for id in &ids {
             let keyspace = &stores.get(*id).keyspace;

@@ -1,8 +1,9 @@
-//! `REPLCONF`, `SYNC` as far as `redis-cli --rdb` and `kevy backup` use it, and `PSYNC` for replicas of Redis.
+//! `REPLCONF`, `SYNC` as far as backups by `redis-cli` and `kevy backup` use it, and `PSYNC` for replicas of Redis.
 
 mod psync;
 
 use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
+use crate::base::Door;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
 use crate::group::Group;
@@ -13,7 +14,7 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
-    "ERR SYNC serves only backups here, after REPLCONF capa eof and REPLCONF rdb-only 1: replicas use PSYNC",
+    "ERR SYNC serves only backups here: send it without REPLCONF, or after REPLCONF rdb-only 1. Replicas use PSYNC",
 );
 
 const NO_COPY: ErrorReply =
@@ -117,7 +118,8 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
 /// Runs as a unit with the permit, so no transaction is half done, on a replica either.
 fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     let wish = session.sync;
-    if !wish.knows_mark || !wish.is_for_backup {
+    // A client that has introduced itself as a replica expects a stream behind the file.
+    if !wish.is_for_backup && (wish.knows_mark || wish.port != 0) {
         return Err(ONLY_BACKUPS);
     }
     if let Some(error) = refusal_of_listener(session)
@@ -132,7 +134,18 @@ fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut)
     }
     let scopes = shard.scopes.as_ref().filter(|_| wish.selects_scopes);
     let copies = scopes.map(|of| of.copies_for_backup()).transpose()?;
-    let mut dump = shard.begin_dump_for(session);
+    // `redis-cli --cluster backup` sends a bare `SYNC` to each master, and expects the keys of its slots.
+    let only_shard = shard
+        .env
+        .all_shards()
+        .find(|id| !wish.is_for_backup && session.peer.door == Door::Shard(*id));
+    let mut dump = shard.begin_dump_for(
+        session,
+        DumpOptions {
+            only_shard,
+            ..DumpOptions::default()
+        },
+    );
     for (copy, prefix) in copies.into_iter().flatten() {
         dump.note(&format!("kevy-scope-{copy}"), &prefix);
     }
@@ -146,12 +159,13 @@ fn refusal_of_listener(session: &Session) -> Option<ErrorReply> {
 }
 
 impl Shard {
-    fn begin_dump_for(&mut self, session: &Session) -> Dump {
+    fn begin_dump_for(&mut self, session: &Session, options: DumpOptions) -> Dump {
         let limits = self.env.settings().server.client_output_buffer_limit;
         let options = DumpOptions {
             omits_keys: session.sync.omits_keys,
             is_for_valkey: session.sync.is_for_valkey,
             backlog_bytes: limits.replica.hard_bytes,
+            ..options
         };
         // As any read, it shows nothing that a crash or a failover could still undo.
         for id in self.env.all_shards() {

@@ -2,6 +2,7 @@
 
 use super::refusal_of_listener;
 use crate::clients::Session;
+use crate::durability::DumpOptions;
 use crate::exec::commands::{Answered, Outcome, integer};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -130,7 +131,7 @@ impl Shard {
         }
         tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis gets a full sync");
         self.metrics.stats().full_syncs += 1;
-        let dump = self.begin_dump_for(session);
+        let dump = self.begin_dump_for(session, DumpOptions::default());
         self.durability
             .begin_redis_replica(session, generation, &reply);
         self.durability.begin_backup(&mut self.env, session, dump);
