@@ -106,6 +106,55 @@ fn a_redis_counts_for_no_quorum_and_no_wait() {
 }
 
 #[test]
+fn info_and_client_list_describe_a_replica_as_redis_does() {
+    let kevy = Node::primary(2, "");
+    let redis = redis(&[]);
+    follow(redis.port(), kevy.port());
+    let mut client = kevy.connect();
+    fill(&mut client, "", 50);
+    await_redis(kevy.port());
+    let offset = field(kevy.port(), "master_repl_offset");
+    let row = format!(
+        "ip=127.0.0.1,port={},state=online,offset={offset},",
+        redis.port()
+    );
+    assert!(field(kevy.port(), "slave0").starts_with(&row));
+    assert_eq!(
+        client.run("ROLE").items()[2].items()[0].items()[2].text(),
+        offset
+    );
+    await_field(kevy.port(), "connected_clients", |count| count == "2");
+    let listed = client.run("CLIENT LIST TYPE replica").text();
+    assert!(
+        listed.lines().count() == 1 && listed.contains(" flags=S "),
+        "{listed}"
+    );
+    assert!(
+        !client
+            .run("CLIENT LIST TYPE normal")
+            .text()
+            .contains(" flags=S ")
+    );
+    let own = client.run("CLIENT ID").integer().to_string();
+    let replica = listed.split(['=', ' ']).nth(1).expect("an id");
+    for (id, killed) in [(&*own, 0), (replica, 1)] {
+        let kill = format!("CLIENT KILL TYPE replica ID {id} SKIPME no");
+        assert_eq!(client.run(&kill), Reply::Integer(killed));
+    }
+}
+
+#[test]
+fn a_replica_is_listed_under_the_host_name_that_it_announces() {
+    let kevy = Spec::threads(1).durable().start();
+    let mut replica = kevy.connect();
+    let refused = replica.run("REPLCONF ip-address a,port=1");
+    assert!(refused.error().starts_with("ERR REPLCONF ip-address takes"));
+    run(&mut replica, "REPLCONF capa eof ip-address localhost");
+    assert!(replica.run("PSYNC ? -1").text().starts_with("FULLRESYNC"));
+    assert!(field(kevy.port(), "slave0").starts_with("ip=localhost,"));
+}
+
+#[test]
 fn a_shutdown_waits_until_the_replica_has_the_last_write() {
     let (kevy, redis) = (Spec::threads(2).durable().start(), redis(&[]));
     follow(redis.port(), kevy.port());

@@ -130,7 +130,7 @@ pub(crate) struct Selection {
 }
 
 /// What a client has said with `REPLCONF`, and whether its `SYNC` runs.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SyncWish {
     /// It finds the end of a file by a mark.
@@ -146,9 +146,9 @@ pub(crate) struct SyncWish {
     pub(crate) is_sending: bool,
     /// It has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,
-    /// Where its own clients connect. Without an address: that of this connection.
+    /// Where its own clients connect. Without a host: the address of this connection.
     pub(crate) port: u16,
-    pub(crate) ip: Option<core::net::IpAddr>,
+    pub(crate) host: Option<Box<str>>,
     /// Whether fields of its hashes can have deadlines, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
 }
@@ -254,6 +254,17 @@ impl Session {
     #[inline]
     pub(crate) fn sender(&self) -> (u32, &str) {
         (self.selection.database, &self.peer.address)
+    }
+
+    /// The host and the port at which a replica says that its clients reach it.
+    pub(crate) fn replica_address(&self) -> (String, u16) {
+        let peer = self
+            .peer
+            .address
+            .rsplit_once(':')
+            .map_or("", |(host, _)| host);
+        let host = self.sync.host.as_deref().unwrap_or(peer);
+        (host.trim_matches(['[', ']']).into(), self.sync.port)
     }
 
     /// Notes that a `SELECT` was refused. A member that forwards has sent what follows without waiting, so that must not run.

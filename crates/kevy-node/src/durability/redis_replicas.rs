@@ -136,6 +136,9 @@ impl RedisReplica {
         if !is_dumping {
             open.feed.end_dump(number, now);
         }
+        if !session.input.is_empty() {
+            (session.client.last_request, session.client.last_command) = (now, "replconf");
+        }
         open.feed.handle_input(number, &mut session.input, now)?;
         if std::mem::take(&mut session.is_throttled) {
             env.sockets().read_again(self.slot);

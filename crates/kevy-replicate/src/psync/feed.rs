@@ -107,6 +107,8 @@ struct Replica {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplicaReport {
+    /// The number that its [`Applicant`] had.
+    pub connection: u64,
     /// Where its clients connect.
     pub address: (String, u16),
     /// `send_bulk` or `online`.
@@ -436,6 +438,7 @@ impl Feed {
     pub fn reports(&self, has_news: bool, now: Instant) -> Vec<ReplicaReport> {
         let waiting = u64::from(has_news || !self.cuts.is_empty());
         let report = |of: &Replica| ReplicaReport {
+            connection: of.connection,
             address: of.address.clone(),
             state: if of.state == State::Streaming {
                 "online"

@@ -17,6 +17,9 @@ const ONLY_BACKUPS: ErrorReply = ErrorReply::text(
     "ERR SYNC serves only backups here: send it without REPLCONF, or after REPLCONF rdb-only 1. Replicas use PSYNC",
 );
 
+/// The longest host that a replica may announce.
+const HOST_BYTES: usize = 255;
+
 const NO_COPY: ErrorReply =
     ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
 
@@ -85,7 +88,7 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
             b"listening-port" => {
                 wish.port = u16::try_from(integer(value)?).map_err(|_| ErrorReply::Syntax)?;
             }
-            b"ip-address" => wish.ip = text(value).parse().ok(),
+            b"ip-address" => wish.host = Some(announced_host(value)?),
             b"rdb-only" => {
                 let number = integer(value)?;
                 if !(0..=1).contains(&number) {
@@ -115,9 +118,18 @@ fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut Byt
     ok(session, out)
 }
 
+/// The host becomes part of a row of `INFO`, whose separators it must not contain.
+fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
+    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b",=".contains(byte);
+    let is_host = (1..=HOST_BYTES).contains(&value.len()) && value.iter().all(is_plain);
+    is_host.then(|| text(value).into()).ok_or(ErrorReply::text(
+        "ERR REPLCONF ip-address takes an address or a host name of at most 255 bytes",
+    ))
+}
+
 /// Runs as a unit with the permit, so no transaction is half done, on a replica either.
 fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    let wish = session.sync;
+    let wish = session.sync.clone();
     // A client that has introduced itself as a replica expects a stream behind the file.
     if !wish.is_for_backup && (wish.knows_mark || wish.port != 0) {
         return Err(ONLY_BACKUPS);

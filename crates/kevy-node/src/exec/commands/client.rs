@@ -208,11 +208,14 @@ fn info(
 }
 
 /// `CLIENT LIST [TYPE type | ID id ...]`.
-fn list(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn list(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let mut filter = ClientFilter::default();
     match args.get(2) {
         None => {}
-        Some(option) if is(option, "type") && args.len() == 4 => filter.set_type(args.at(3))?,
+        Some(option) if is(option, "type") && args.len() == 4 => {
+            filter.set_type(args.at(3))?;
+            select_replicas(shard, &mut filter, args);
+        }
         Some(option) if is(option, "id") && args.len() > 3 => {
             for arg in args.skip(3).iter() {
                 let id = integer(arg).map_err(|_| ErrorReply::text("ERR Invalid client ID"))?;
@@ -250,7 +253,7 @@ fn list(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) 
 }
 
 /// `CLIENT KILL addr`, or `CLIENT KILL <option> <value> ...`.
-fn kill(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
+fn kill(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let old_form = args.len() == 3;
     let mut filter = ClientFilter {
         except: Some(session.id),
@@ -269,6 +272,7 @@ fn kill(_: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesMut) 
         if let Some(side) = links_to_kill(&filter, args) {
             return Ok(cut_links(side));
         }
+        select_replicas(shard, &mut filter, args);
     }
     let finish = Finish::new(move |_, _, answers, reply| {
         let killed = Answer::total(&answers);
@@ -290,6 +294,25 @@ fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
     {
         return None;
     }
+    side_of_type(args)
+}
+
+/// Lets `TYPE replica` select the replicas of Redis, which are the only ones that have sessions.
+fn select_replicas(shard: &Shard, filter: &mut ClientFilter, args: Args<'_>) {
+    if side_of_type(args) == Some(Side::Replicas) {
+        let replicas = shard
+            .redis_replicas()
+            .into_iter()
+            .map(|replica| replica.connection);
+        filter.ids = replicas
+            .filter(|id| filter.ids.is_empty() || filter.ids.contains(id))
+            .collect();
+        (filter.none, filter.subscribed) = (filter.ids.is_empty(), None);
+    }
+}
+
+/// The side of replication that the last `TYPE` names, if it names one.
+fn side_of_type(args: Args<'_>) -> Option<Side> {
     let mut options = (2..args.len()).step_by(2);
     let name = args.at(options.rfind(|at| is(args.at(*at), "type"))? + 1);
     if is(name, "master") {

@@ -72,6 +72,7 @@ fn flags(session: &Session) -> String {
     let tracking = session.tracking.as_ref();
     let letters = [
         (session.is_monitor, 'O'),
+        (session.sync.is_replica, 'S'),
         (session.subscribed.any(), 'P'),
         (session.queue.is_some(), 'x'),
         (session.is_blocked() || session.is_paused(), 'b'),

@@ -240,7 +240,11 @@ fn clients(shard: &Shard, total: &Total) -> String {
         &[
             (
                 "connected_clients",
-                total.sum(|s| s.clients as u64).to_string(),
+                // As in Redis, replicas are not counted.
+                total
+                    .sum(|s| s.clients as u64)
+                    .saturating_sub(shard.redis_replicas().len() as u64)
+                    .to_string(),
             ),
             ("cluster_connections", "0".to_owned()),
             (

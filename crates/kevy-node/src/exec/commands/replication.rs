@@ -203,7 +203,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 let of_redis = shard
                     .redis_replicas()
                     .into_iter()
-                    .map(|of| (of.address, of.offset));
+                    .map(|of| (of.address.clone(), shard.offset_of_redis(&of, offset)));
                 let replicas: Vec<_> = of_kevy.chain(of_redis).collect();
                 reply.array(3);
                 reply.bulk(b"master");
@@ -442,6 +442,16 @@ impl Shard {
         let open = self.stores.redis_feed().lock_current();
         open.filter(|_| self.replication.is_none())
             .map(|open| open.feed.kept().end)
+    }
+
+    /// The offset that is shown for a replica of Redis beside this server's `own`. Monitoring takes the difference for the lag, so
+    /// where `own` counts entries of kevy's streams, the replica's place in its own stream of bytes is of no use.
+    pub(super) fn offset_of_redis(&self, replica: &ReplicaReport, own: u64) -> u64 {
+        if self.replication.is_some() {
+            own.saturating_sub(replica.lag_bytes)
+        } else {
+            replica.offset
+        }
     }
 
     /// Where writes go.

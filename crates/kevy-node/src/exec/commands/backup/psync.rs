@@ -25,16 +25,7 @@ pub(super) fn psync(
     if let Some(error) = shard.refusal_of_psync(session, args) {
         return Err(shard.refuse_replica(session, &error));
     }
-    let peer = session
-        .peer
-        .address
-        .rsplit_once(':')
-        .map_or("", |(host, _)| host);
-    let host = session
-        .sync
-        .ip
-        .map_or_else(|| peer.trim_matches(['[', ']']).into(), |ip| ip.to_string());
-    let applicant = Applicant::new(session.id.0, (host, session.sync.port), args.at(1), next)
+    let applicant = Applicant::new(session.id.0, session.replica_address(), args.at(1), next)
         .knowing_field_deadlines(session.sync.knows_field_deadlines);
     if !shard.continue_for(session, &applicant) {
         let begun = shard.begin_full_sync_for(session, &applicant);

@@ -42,10 +42,16 @@ fn replicas(shard: &Shard, reports: &[ReplicationReport]) -> String {
     let of_kevy = replicas_together(reports)
         .into_values()
         .map(|of| row(&of.address, of.state, of.offset, of.lag));
+    let own_offset = reports.iter().map(|report| report.offset).sum();
     let of_redis = shard.redis_replicas().into_iter().map(|of| {
         format!(
             "{},type=redis,lag_bytes={}",
-            row(&of.address, of.state, of.offset, of.silence),
+            row(
+                &of.address,
+                of.state,
+                shard.offset_of_redis(&of, own_offset),
+                of.silence
+            ),
             of.lag_bytes
         )
     });
