@@ -5,11 +5,13 @@ use kevy_tests::connection::request;
 use kevy_tests::contents::fill;
 use kevy_tests::load::Load;
 use kevy_tests::members::Members;
-use kevy_tests::process::Signal;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::proxy::Proxy;
 use kevy_tests::replicas::Node;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
+use std::io::Write;
+use std::net::TcpListener;
 
 #[test]
 fn a_sync_under_load_and_a_cut_link_lose_nothing() {
@@ -217,6 +219,89 @@ fn deadlines_of_fields_never_cost_a_replica_a_transaction_or_its_copy() {
     run_all(kevy.port(), "HPERSIST h FIELDS 1 f");
     await_redis(kevy.port());
     assert_equal(kevy.port(), redis.port());
+}
+
+/// Applies as a replica whose own port answers each of kevy's two questions with one of `errors`. Returns the reply to `PSYNC`.
+fn apply_with(kevy: u16, errors: [&str; 2]) -> (Connection, Reply) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = listener.local_addr().expect("an address").port();
+    listener.set_nonblocking(true).expect("a socket");
+    let mut replica = connect(kevy);
+    run(
+        &mut replica,
+        &format!("REPLCONF capa eof listening-port {port}"),
+    );
+    replica.send(b"PSYNC ? -1\r\n").expect("it is connected");
+    let (mut asked, _) = poll(|| listener.accept().ok()).expect("kevy asks");
+    let answers = errors.map(|error| format!("-{error}\r\n")).concat();
+    asked
+        .write_all(answers.as_bytes())
+        .expect("it is connected");
+    let reply = replica.read().expect("a reply");
+    (replica, reply)
+}
+
+#[test]
+fn a_replica_gets_only_a_file_that_its_version_can_load() {
+    let (known, unknown) = ("ERR wrong number of arguments", "ERR unknown command");
+    let kevy = Spec::threads(2).durable().start();
+    // The digit behind the prefix of the replication ID says whether the replica gets deadlines of fields.
+    for (command, replies) in [
+        (
+            "SET k v",
+            [
+                "older than 7.0",
+                "FULLRESYNC 6b6576790",
+                "FULLRESYNC 6b6576791",
+            ],
+        ),
+        (
+            "HSETEX h EX 9000 FIELDS 1 f v",
+            ["older than 7.0", "need Redis 7.4", "FULLRESYNC 6b6576791"],
+        ),
+    ] {
+        run_all(kevy.port(), command);
+        let versions = [[unknown, unknown], [known, unknown], [known, known]];
+        for (errors, expected) in versions.into_iter().zip(replies) {
+            let (_replica, reply) = apply_with(kevy.port(), errors);
+            assert!(
+                format!("{reply:?}").contains(expected),
+                "{errors:?}: {reply:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_new_replica_that_lacks_deadlines_of_fields_keeps_its_keys() {
+    let (kevy, redis) = (Spec::threads(2).durable().start(), redis(&[]));
+    let knows_them = !matches!(redis.connect().run("HTTL h FIELDS 1 f"), Reply::Error(_));
+    run_all(kevy.port(), "HSETEX h EX 9000 FIELDS 1 f v");
+    run_all(
+        redis.port(),
+        &format!("SET own 1; REPLICAOF 127.0.0.1 {}", kevy.port()),
+    );
+    if knows_them {
+        await_redis(kevy.port());
+        return assert_equal(kevy.port(), redis.port());
+    }
+    await_field(kevy.port(), "errorstat_NOMASTERLINK", |count| {
+        !count.is_empty()
+    });
+    assert_eq!(redis.connect().run("GET own"), Reply::bulk("1"));
+    assert_eq!(field(kevy.port(), "sync_full"), "0");
+}
+
+#[test]
+fn a_replica_whose_full_syncs_fail_has_to_pause() {
+    let kevy = Spec::threads(2).durable().start();
+    let refusal = poll(|| {
+        let mut replica = kevy.connect();
+        run(&mut replica, "REPLCONF capa eof");
+        Some(replica.run("PSYNC ? -1")).filter(|reply| matches!(reply, Reply::Error(_)))
+    });
+    let expected = "NOMASTERLINK the last full sync of this replica failed";
+    assert!(refusal.expect("a refusal").error().starts_with(expected));
 }
 
 #[test]

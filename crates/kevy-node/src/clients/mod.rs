@@ -43,7 +43,7 @@ pub(crate) use queue::{Queue, Queued};
 use relay::Relay;
 pub(crate) use reply_order::ReplyOrder;
 pub(crate) use session::{
-    AskingRequest, Client, ReplyMode, Selection, Session, State, WaitingRequest,
+    AskingRequest, Client, RedisVersion, ReplyMode, Selection, Session, State, WaitingRequest,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -151,6 +151,18 @@ pub(crate) struct SyncWish {
     pub(crate) host: Option<Box<str>>,
     /// Whether fields of its hashes can have deadlines, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
+    /// What asking it has found out, if it has not said so.
+    pub(crate) version: Option<RedisVersion>,
+}
+
+/// The version of the server at a replica's address. Address translation may put another server there, so this is no proof.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RedisVersion {
+    #[default]
+    Unknown,
+    Before7_0,
+    Before7_4,
+    AtLeast7_4,
 }
 
 /// A request that waits for other shards.

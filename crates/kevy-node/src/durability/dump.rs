@@ -29,6 +29,8 @@ pub(crate) struct DumpOptions {
     pub(crate) omits_keys: bool,
     /// The keys of the other shards are left out.
     pub(crate) only_shard: Option<ShardId>,
+    /// The file has the version for deadlines of hash fields even if there are none.
+    pub(crate) allows_field_deadlines: bool,
     /// Deadlines of hash fields are written as Valkey does it.
     pub(crate) is_for_valkey: bool,
     /// How many bytes may be written ahead of the walk in all stores together; 0: as many as the keys take.
@@ -64,7 +66,10 @@ impl Dump {
         let is_wanted =
             |id: &ShardId| !options.omits_keys && options.only_shard.is_none_or(|only| only == *id);
         let ids: Vec<_> = env.all_shards().filter(is_wanted).collect();
-        let (mut has_field_deadlines, mut sizes) = (false, BTreeMap::<_, (u64, u64)>::new());
+        let (mut has_field_deadlines, mut sizes) = (
+            options.allows_field_deadlines,
+            BTreeMap::<_, (u64, u64)>::new(),
+        );
         for id in &ids {
             let keyspace = &stores.get(*id).keyspace;
             has_field_deadlines |= keyspace.has_field_deadlines();

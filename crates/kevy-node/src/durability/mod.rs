@@ -9,6 +9,7 @@
 //! `scrubbing` looks for bit rot.
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
+mod applicants;
 mod backlog;
 mod backups;
 mod dump;
@@ -30,6 +31,7 @@ mod switching;
 
 use crate::base::{Caller, Env, Reply, ShardConfig};
 use crate::store::{Stores, Waiting};
+pub(crate) use applicants::is_of_inquiry;
 use crossbeam_utils::CachePadded;
 pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;
@@ -73,6 +75,7 @@ pub(crate) struct SharedLogs {
     scrubs: scrubbing::SharedScrubs,
     /// Each backup under way has a clone.
     backup_seats: Arc<()>,
+    failed_syncs: parking_lot::Mutex<applicants::FailedSyncs>,
 }
 
 impl SharedLogs {
@@ -80,6 +83,7 @@ impl SharedLogs {
         Self {
             saving: saving::Saving::new(config),
             scrubs: scrubbing::SharedScrubs::default(),
+            failed_syncs: parking_lot::Mutex::default(),
             backup_seats: Arc::default(),
             startup: Startup::default(),
             lent: (0..shards).map(|_| CachePadded::default()).collect(),
@@ -103,6 +107,7 @@ pub(crate) struct Durability {
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
     redis_replicas: Vec<redis_replicas::RedisReplica>,
+    inquiries: applicants::Inquiries,
     scrubbing: scrubbing::Scrubbing,
     /// For the host to start.
     proxy_syncs: Vec<ProxySync>,
@@ -121,6 +126,7 @@ impl Durability {
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
             redis_replicas: Vec::new(),
+            inquiries: applicants::Inquiries::default(),
             scrubbing: scrubbing::Scrubbing::new(shards),
             proxy_syncs: Vec::new(),
             gate: Gate::default(),

@@ -2,6 +2,7 @@
 //! reads. They count for no `WAIT` and no quorum.
 
 use super::Durability;
+use super::applicants::FailedSyncs;
 use super::dump::WAITING_BYTES;
 use crate::base::{Env, Slot};
 use crate::clients::{Clients, Session, State};
@@ -9,6 +10,7 @@ use crate::store::Stores;
 use bytes::BytesMut;
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::time::Instant;
+use parking_lot::{Mutex, MutexGuard};
 
 /// One such session.
 #[derive(Debug)]
@@ -17,6 +19,8 @@ pub(super) struct RedisReplica {
     slot: Slot,
     /// Of the feed that it follows.
     generation: u64,
+    /// Its address, until it has acknowledged something, which shows that it has loaded its dump.
+    unproven: Option<(String, u16)>,
 }
 
 impl Durability {
@@ -34,12 +38,18 @@ impl Durability {
             connection: session.id,
             slot: session.slot,
             generation,
+            unproven: Some(session.replica_address()),
         });
     }
 
+    pub(crate) fn failed_syncs(&self) -> MutexGuard<'_, FailedSyncs> {
+        self.shared.failed_syncs.lock()
+    }
+
+    /// Whether some Redis follows through this shard, or is about to.
     #[inline]
     pub(crate) fn has_redis_replicas(&self) -> bool {
-        !self.redis_replicas.is_empty()
+        !self.redis_replicas.is_empty() || !self.inquiries.is_empty()
     }
 
     pub(crate) fn redis_replica_slots(&self, clients: &Clients) -> Vec<Slot> {
@@ -58,11 +68,12 @@ impl Durability {
         clients: &mut Clients,
     ) -> Vec<Slot> {
         stores.redis_feed().handle_time(env);
-        let mut failed = Vec::new();
-        self.redis_replicas.retain(|replica| {
+        let mut failed = self.inquiries.conclude(env.now().monotonic, clients);
+        self.redis_replicas.retain_mut(|replica| {
             let session = clients.session_mut(replica.slot).filter(|of| of.id == replica.connection);
             let is_dumping = self.backups.iter().any(|of| of.is_for(replica.connection));
             let result = session.map_or(Err(CLOSED), |session| replica.advance(env, stores, session, is_dumping));
+            replica.note_outcome(env, stores, &self.shared.failed_syncs, result.is_err());
             match result {
                 Ok(false) => {}
                 Ok(true) => clients.announce_output(env, replica.slot),
@@ -115,6 +126,25 @@ impl RedisReplica {
         clients
             .session(self.slot)
             .filter(|of| of.id == self.connection)
+    }
+
+    /// Records how its full sync has ended, once it has.
+    fn note_outcome(
+        &mut self,
+        env: &Env,
+        stores: &Stores,
+        syncs: &Mutex<FailedSyncs>,
+        is_lost: bool,
+    ) {
+        let is_streaming = |_: &mut (String, u16)| {
+            let open = stores.redis_feed().lock(self.generation);
+            open.is_some_and(|open| open.feed.is_streaming(self.connection.0))
+        };
+        if let Some(address) = self.unproven.take_if(is_streaming) {
+            syncs.lock().note_success(&address);
+        } else if let Some(address) = self.unproven.take_if(|_| is_lost) {
+            syncs.lock().note_failure(address, env.now().monotonic);
+        }
     }
 
     /// Returns whether it has got more output.

@@ -3,6 +3,7 @@
 use super::{BLOCKED_INPUT_BYTES, Shard};
 use crate::base::{Door, Env, Peer, Slot};
 use crate::clients::{Session, State};
+use crate::durability::is_of_inquiry;
 use crate::peers::{Opening, is_of_election, is_of_keep_alive};
 use crate::replication::Replication;
 use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
@@ -73,6 +74,7 @@ impl Shard {
             .or_else(|| self.lifecycle.keep_alive_links.as_mut()?.poll_connect())
             .or_else(|| self.replication.as_mut()?.poll_connect())
             .or_else(|| self.scopes.as_mut()?.forwarding_mut().poll_connect())
+            .or_else(|| self.durability.poll_inquiry_connect())
     }
 
     /// A connection that was asked for could not be made.
@@ -80,6 +82,7 @@ impl Shard {
         match Owner::of_number(number) {
             // It is asked for again.
             _ if is_of_keep_alive(number) => {}
+            _ if is_of_inquiry(number) => self.durability.inquiry_not_connected(number),
             Owner::Peers => self.peers.member_not_connected(&self.env, number),
             Owner::Scopes => {
                 self.with_control(|control, _| control.not_connected(number, reason));
@@ -128,6 +131,17 @@ impl Shard {
             }
             Door::Upstream(number) if is_of_forwarding(number) => {
                 return self.with_forwarding(|links, env| links.connected(env, slot, number));
+            }
+            Door::Upstream(number) if is_of_inquiry(number) => {
+                let (env, clients) = (&mut self.env, &mut self.clients);
+                clients.add_session(env, &mut self.metrics, slot, peer);
+                if !self
+                    .durability
+                    .inquiry_connected(env, clients, slot, number)
+                {
+                    self.close(slot);
+                }
+                return;
             }
             Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
                 replication.link_connected(cx.env, slot, &peer);

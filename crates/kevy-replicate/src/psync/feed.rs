@@ -77,6 +77,12 @@ impl Applicant {
         self
     }
 
+    /// Whether it has said that it knows them, or has loaded a dump with them.
+    #[doc(hidden)]
+    pub fn knows_field_deadlines(&self) -> bool {
+        self.knows_field_deadlines == Some(true)
+    }
+
     /// Whether it must not get a dump with such deadlines: it would discard its copy, and then perhaps fail to load this one.
     pub fn may_lack_field_deadlines(&self) -> bool {
         self.knows_field_deadlines == Some(false)
@@ -374,6 +380,13 @@ impl Feed {
         self.replicas
             .iter()
             .any(|of| of.connection == connection && lacks(of))
+    }
+
+    /// Whether a replica has loaded its dump, or needed none.
+    #[doc(hidden)]
+    pub fn is_streaming(&self, connection: u64) -> bool {
+        let is_it = |of: &Replica| of.connection == connection && of.state == State::Streaming;
+        self.replicas.iter().any(is_it)
     }
 
     /// A replica's connection has ended.

@@ -239,6 +239,12 @@ impl Shard {
             }
             // Keyspace events of parts that are queued must not reach a later subscription.
             (Kind::Subscribe, None) if notifies(&self.env) => self.acquire_all()?,
+            (Kind::Exclusive, None)
+                if command.name == "psync"
+                    && self.durability.awaits_redis_version(&self.env, session) =>
+            {
+                return Err(Unavailable::Stalled);
+            }
             (Kind::Exclusive, None) => self.acquire_all()?,
             // The permit orders them with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,

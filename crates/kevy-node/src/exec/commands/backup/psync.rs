@@ -1,7 +1,7 @@
 //! `PSYNC id offset`: a Redis or a Valkey begins to follow this server, or goes on.
 
 use super::refusal_of_listener;
-use crate::clients::Session;
+use crate::clients::{RedisVersion, Session};
 use crate::durability::DumpOptions;
 use crate::exec::commands::{Answered, Outcome, integer};
 use crate::shard::Shard;
@@ -10,8 +10,16 @@ use kevy_proto::resp::{Args, ErrorReply};
 use kevy_replicate::psync::Applicant;
 
 const FIELD_DEADLINES: ErrorReply = ErrorReply::text(
-    "ERR fields of hashes have deadlines, which need Redis 7.4 or Valkey 9. If this replica is a Redis 7.4, send it REPLICAOF NO ONE and then REPLICAOF again",
+    "ERR fields of hashes have deadlines, which need Redis 7.4 or Valkey 9. If this replica is a Redis 7.4, let kevy reach it at its replica-announce-ip and replica-announce-port, or send it REPLICAOF NO ONE and then REPLICAOF again",
 );
+const TOO_OLD: ErrorReply = ErrorReply::text(
+    "ERR the Redis at this replica's address is older than 7.0, and cannot load kevy's data. If that is another server, set replica-announce-ip and replica-announce-port",
+);
+const PAUSING: ErrorReply = ErrorReply::text(
+    "ERR the last full sync of this replica failed, so the next one waits for up to a minute. The replica's log says why it failed",
+);
+/// After so many failed full syncs, the Redis 7.4 at a replica's address is taken for another server.
+const FAILURES_TO_DOUBT: u32 = 2;
 
 /// Runs as a unit with the permit and every store, so the dump and the stream meet at one place in the order.
 pub(super) fn psync(
@@ -95,6 +103,36 @@ impl Shard {
         reply.is_some()
     }
 
+    /// Refuses a replica that would discard its keys for a file that it cannot load. Otherwise returns whether the file is to have the
+    /// version for deadlines of fields. Loading such a file proves that the replica knows them, which its supposed version does not.
+    fn admit_to_full_sync(
+        &self,
+        session: &Session,
+        applicant: &Applicant,
+        has_deadlines: bool,
+    ) -> Result<bool, ErrorReply> {
+        let (failed, now) = (self.durability.failed_syncs(), self.env.now().monotonic);
+        let address = session.replica_address();
+        let is_proven = applicant.knows_field_deadlines();
+        match session
+            .sync
+            .version
+            .filter(|_| !is_proven)
+            .unwrap_or_default()
+        {
+            RedisVersion::Before7_0 => Err(TOO_OLD),
+            RedisVersion::Before7_4 if has_deadlines => Err(FIELD_DEADLINES),
+            RedisVersion::Unknown if has_deadlines && applicant.may_lack_field_deadlines() => {
+                Err(FIELD_DEADLINES)
+            }
+            _ if failed.is_pausing(&address, now) => Err(PAUSING),
+            RedisVersion::AtLeast7_4 => {
+                Ok(has_deadlines || failed.count(&address, now) < FAILURES_TO_DOUBT)
+            }
+            RedisVersion::Before7_4 | RedisVersion::Unknown => Ok(has_deadlines),
+        }
+    }
+
     fn begin_full_sync_for(
         &mut self,
         session: &mut Session,
@@ -105,9 +143,7 @@ impl Shard {
             .env
             .all_shards()
             .any(|id| self.stores.get(id).keyspace.has_field_deadlines());
-        if has_deadlines && applicant.may_lack_field_deadlines() {
-            return Err(FIELD_DEADLINES);
-        }
+        let has_deadlines = self.admit_to_full_sync(session, applicant, has_deadlines)?;
         let (mut reply, id, now) = (String::new(), self.env.id(), self.env.now().monotonic);
         let generation = self.stores.open_redis_feed(&mut self.env, |open| {
             open.add_reader(id);
@@ -122,7 +158,13 @@ impl Shard {
         }
         tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis gets a full sync");
         self.metrics.stats().full_syncs += 1;
-        let dump = self.begin_dump_for(session, DumpOptions::default());
+        let dump = self.begin_dump_for(
+            session,
+            DumpOptions {
+                allows_field_deadlines: has_deadlines,
+                ..DumpOptions::default()
+            },
+        );
         self.durability
             .begin_redis_replica(session, generation, &reply);
         self.durability.begin_backup(&mut self.env, session, dump);

@@ -1,0 +1,249 @@
+//! What is known of a Redis that asks for a full sync. It discards its keys before it finds out whether it can load the file, and after
+//! a failure it asks again at once.
+//!
+//! Redis 6, 7.0 and 7.4 have the same handshake. So the shard connects to the replica's own port, and sends two commands without
+//! arguments. The errors tell which of them it knows, and need no password. That connection is a session that executes nothing.
+
+use super::Durability;
+use crate::base::{Env, Slot};
+use crate::clients::{Clients, RedisVersion, Session, State};
+use kevy_proto::ids::ConnectionId;
+use kevy_proto::time::Instant;
+use kevy_replicate::psync::MOST_REPLICAS;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Numbers of these connections have this bit and none above it. The rest counts them.
+const INQUIRY: u64 = 1 << 57;
+/// `PEXPIRETIME` came with Redis 7.0, and `HPERSIST` with 7.4.
+const QUESTIONS: &[u8] = b"*1\r\n$11\r\nPEXPIRETIME\r\n*1\r\n$8\r\nHPERSIST\r\n";
+/// How long `PSYNC` waits for the answers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause after a failed full sync. It doubles with each further failure, up to the longest.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+/// For how many replicas failures are remembered, and for how long.
+const MOST_REMEMBERED: usize = 8 * MOST_REPLICAS;
+const REMEMBERED_FOR: Duration = Duration::from_mins(10);
+
+pub(crate) fn is_of_inquiry(number: u64) -> bool {
+    number >> 57 == 1
+}
+
+/// The inquiries of one shard; at most [`MOST_REPLICAS`].
+#[derive(Debug, Default)]
+pub(super) struct Inquiries {
+    open: Vec<Inquiry>,
+    count: u64,
+}
+
+#[derive(Debug)]
+struct Inquiry {
+    number: u64,
+    applicant: ConnectionId,
+    /// Taken when the host is asked to connect.
+    address: Option<String>,
+    connection: Option<ConnectionId>,
+    until: Instant,
+}
+
+/// The full syncs that have ended before their replica acknowledged anything, by the replica's address.
+#[derive(Debug, Default)]
+pub(crate) struct FailedSyncs(BTreeMap<(String, u16), Failures>);
+
+#[derive(Clone, Copy, Debug)]
+struct Failures {
+    count: u32,
+    last_at: Instant,
+}
+
+impl Durability {
+    /// Whether the `PSYNC` of this session has to wait for its replica's version. The first call begins the inquiry.
+    pub(crate) fn awaits_redis_version(&mut self, env: &Env, session: &Session) -> bool {
+        let (wish, inquiries) = (&session.sync, &mut self.inquiries);
+        if wish.knows_field_deadlines.is_some() || wish.port == 0 || wish.version.is_some() {
+            return false;
+        }
+        let is_asked = inquiries
+            .open
+            .iter()
+            .any(|inquiry| inquiry.applicant == session.id);
+        if !is_asked && inquiries.open.len() < MOST_REPLICAS {
+            let (host, port) = session.replica_address();
+            let host = if host.contains(':') {
+                format!("[{host}]")
+            } else {
+                host
+            };
+            inquiries.count += 1;
+            inquiries.open.push(Inquiry {
+                number: INQUIRY | inquiries.count,
+                applicant: session.id,
+                address: Some(format!("{host}:{port}")),
+                connection: None,
+                until: env.now().monotonic + ANSWER_TIMEOUT,
+            });
+        }
+        true
+    }
+
+    /// The next connection to be made: its number and the address.
+    pub(crate) fn poll_inquiry_connect(&mut self) -> Option<(u64, String)> {
+        let mut open = self.inquiries.open.iter_mut();
+        open.find_map(|inquiry| Some((inquiry.number, inquiry.address.take()?)))
+    }
+
+    pub(crate) fn inquiry_not_connected(&mut self, number: u64) {
+        if let Some(inquiry) = self.inquiries.find(number) {
+            inquiry.until = Instant::default();
+        }
+    }
+
+    /// Sends the questions over the new session at `slot`. False if nobody waits for the answers any more.
+    pub(crate) fn inquiry_connected(
+        &mut self,
+        env: &mut Env,
+        clients: &mut Clients,
+        slot: Slot,
+        number: u64,
+    ) -> bool {
+        let (Some(inquiry), Some(session)) =
+            (self.inquiries.find(number), clients.session_mut(slot))
+        else {
+            return false;
+        };
+        inquiry.connection = Some(session.id);
+        session.state = State::Blocked;
+        session.replies.push(QUESTIONS.into());
+        clients.announce_output(env, slot);
+        true
+    }
+}
+
+impl Inquiries {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    fn find(&mut self, number: u64) -> Option<&mut Inquiry> {
+        self.open
+            .iter_mut()
+            .find(|inquiry| inquiry.number == number)
+    }
+
+    /// Gives the applicants the results of the inquiries that are over. Returns the sessions that must be closed.
+    pub(super) fn conclude(&mut self, now: Instant, clients: &mut Clients) -> Vec<Slot> {
+        let mut ended = Vec::new();
+        self.open.retain(|inquiry| {
+            let session = inquiry.connection.and_then(|id| clients.find_session(id));
+            let version = session.and_then(|session| version_of(&session.input));
+            let is_closed = inquiry.connection.is_some()
+                && session.is_none_or(|session| session.is_input_closed);
+            if version.is_none() && !is_closed && now < inquiry.until {
+                return true;
+            }
+            ended.extend(session.map(|session| session.slot));
+            if let Some(applicant) = clients.session_of(inquiry.applicant) {
+                applicant.sync.version = Some(version.unwrap_or_default());
+            }
+            false
+        });
+        ended
+    }
+}
+
+/// Reads the answers to [`QUESTIONS`], once both are there.
+fn version_of(answers: &[u8]) -> Option<RedisVersion> {
+    let lines = answers.split_inclusive(|byte| *byte == b'\n');
+    let mut knows = lines.filter(|line| line.ends_with(b"\n")).map(|line| {
+        let is_known = line.starts_with(b"-ERR wrong number of arguments");
+        (is_known || line.starts_with(b"-ERR unknown command")).then_some(is_known)
+    });
+    Some(match (knows.next()?, knows.next()?) {
+        (_, Some(true)) => RedisVersion::AtLeast7_4,
+        (Some(false), Some(false)) => RedisVersion::Before7_0,
+        (_, Some(false)) => RedisVersion::Before7_4,
+        (_, None) => RedisVersion::Unknown,
+    })
+}
+
+impl FailedSyncs {
+    /// How many full syncs of this replica have failed in a row.
+    pub(crate) fn count(&self, address: &(String, u16), now: Instant) -> u32 {
+        let recent = self
+            .0
+            .get(address)
+            .filter(|failures| now < failures.last_at + REMEMBERED_FOR);
+        recent.map_or(0, |failures| failures.count)
+    }
+
+    /// Whether it is too early for the next one.
+    pub(crate) fn is_pausing(&self, address: &(String, u16), now: Instant) -> bool {
+        self.0.get(address).is_some_and(|failures| {
+            let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.count - 1));
+            now < failures.last_at + pause.min(LONGEST_PAUSE)
+        })
+    }
+
+    pub(super) fn note_failure(&mut self, address: (String, u16), now: Instant) {
+        let count = self.count(&address, now).saturating_add(1);
+        self.0.insert(
+            address,
+            Failures {
+                count,
+                last_at: now,
+            },
+        );
+        if self.0.len() > MOST_REMEMBERED {
+            let oldest = self.0.iter().min_by_key(|(_, failures)| failures.last_at);
+            let oldest = oldest.map(|(address, _)| address.clone());
+            self.0.retain(|address, _| Some(address) != oldest.as_ref());
+        }
+    }
+
+    pub(super) fn note_success(&mut self, address: &(String, u16)) {
+        self.0.remove(address);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_errors_of_both_commands_tell_the_version() {
+        let known = "-ERR wrong number of arguments for 'x' command\r\n";
+        let (unknown, denied) = ("-ERR unknown command `X`\r\n", "-NOAUTH\r\n");
+        for (answers, version) in [
+            ([known, known], Some(RedisVersion::AtLeast7_4)),
+            ([known, unknown], Some(RedisVersion::Before7_4)),
+            ([unknown, unknown], Some(RedisVersion::Before7_0)),
+            ([denied, denied], Some(RedisVersion::Unknown)),
+            ([known, "-ERR unknown command"], None),
+        ] {
+            assert_eq!(
+                version_of(answers.concat().as_bytes()),
+                version,
+                "{answers:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_pause_doubles_up_to_a_minute_and_ends_with_a_success() {
+        let (mut failed, address) = (FailedSyncs::default(), ("host".to_owned(), 1));
+        let mut now = Instant::default();
+        for seconds in [1, 2, 4, 8, 16, 32].into_iter().chain([60; 40]) {
+            failed.note_failure(address.clone(), now);
+            assert!(failed.is_pausing(&address, now + Duration::from_millis(1000 * seconds - 1)));
+            assert!(!failed.is_pausing(&("host".into(), 2), now));
+            now = now + Duration::from_secs(seconds);
+            assert!(!failed.is_pausing(&address, now));
+        }
+        failed.note_success(&address);
+        assert_eq!(failed.count(&address, now), 0);
+        (0..1000).for_each(|port| failed.note_failure(("host".into(), port), now));
+        assert_eq!(failed.0.len(), MOST_REMEMBERED);
+    }
+}
