@@ -3,6 +3,7 @@
 //! Keys are compared in batches as a scan finds them. One that differs may just have been written, so it is checked again until
 //! it is equal, or has stayed as it is on both sides.
 
+mod pipeline;
 mod probe;
 mod server;
 
@@ -17,11 +18,13 @@ use std::time::{Duration, Instant};
 
 /// How many keys may wait for their recheck. Then the scan waits for them.
 const SUSPECTS: usize = 10_000;
-/// How many keys are compared in one pipeline.
+/// How many keys are compared side by side.
 const BATCH_KEYS: usize = 256;
 /// After so many differences the comparison ends. So many keys that keep changing are named.
 const DIFFERENCES: u64 = 1000;
 const NAMED_CHANGING: u64 = 20;
+/// Times to live may differ by `--wait`, since Redis 6 replicates some of them as durations, and by at least this.
+const LEAST_SLACK: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How much of a key is printed.
@@ -131,9 +134,12 @@ impl Comparison {
         }
         // The second scan only looks for keys that the first server lacks.
         for (side, first) in [(0, Probe::Type), (1, Probe::Origin)] {
-            let mut cursor = Some(0);
+            let (mut cursor, mut count) = (Some(0), 1);
             while let Some(at) = cursor.filter(|_| self.differences < DIFFERENCES) {
-                let (next, keys) = self.servers[side].scan(at, BATCH_KEYS)?;
+                let (next, keys) = self.servers[side].scan(at, count)?;
+                // The names of keys may be long too.
+                let longest = keys.iter().map(Bytes::len).fold(1, usize::max);
+                count = (pipeline::PAGE_BYTES / longest).clamp(1, BATCH_KEYS.min(2 * count));
                 for batch in keys.chunks(BATCH_KEYS) {
                     self.check(batch, &first)?;
                 }
@@ -146,8 +152,12 @@ impl Comparison {
         self.recheck()
     }
 
+    fn probe(&mut self, keys: &[Bytes], first: &Probe) -> io::Result<Vec<Option<Mismatch>>> {
+        pipeline::run(&mut self.servers, keys, first, self.wait.max(LEAST_SLACK))
+    }
+
     fn check(&mut self, keys: &[Bytes], first: &Probe) -> io::Result<()> {
-        let mismatches = probe::run(&mut self.servers, keys, first)?;
+        let mismatches = self.probe(keys, first)?;
         for (key, mismatch) in keys.iter().zip(mismatches) {
             // A copy, so that it does not keep the scan's reply.
             let (key, since) = (|| Bytes::copy_from_slice(key), Instant::now());
@@ -178,7 +188,7 @@ impl Comparison {
             );
             for batch in suspects.chunks(BATCH_KEYS) {
                 let keys: Vec<Bytes> = batch.iter().map(|suspect| suspect.key.clone()).collect();
-                mismatches.extend(probe::run(&mut self.servers, &keys, &Probe::Type)?);
+                mismatches.extend(self.probe(&keys, &Probe::Type)?);
             }
             for (
                 Suspect {

@@ -1,17 +1,21 @@
 //! How one key is compared: by requests that both servers must answer alike. Each reply of the first says what to ask next, and covers
 //! a bounded part of the value.
 
-use super::server::{Server, field, items, page, text};
+use super::server::{self, Server, field, is_unknown_command, items, text};
 use crate::endpoint::unexpected;
 use bytes::{Bytes, BytesMut};
 use kevy_engine::{double, hyperloglog};
 use kevy_proto::resp::Reply;
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
+use std::ops::Range;
+use std::time::Duration;
 
-/// How much of a value is asked for at a time. A `HyperLogLog` is shorter than that.
-const ELEMENTS: usize = 256;
-const STRING_BYTES: usize = 64 * 1024;
+/// How much of a value is asked for at a time, at most. A `HyperLogLog` is shorter than that.
+pub(super) const ELEMENTS: usize = 256;
+pub(super) const STRING_BYTES: usize = 64 * 1024;
+/// How many elements, or nodes of a list or a stream, Redis looks at to tell a value's size. A small value has fewer.
+const SAMPLES: usize = 4096;
 /// Errors that only say that a key has changed since the last request.
 const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
 
@@ -19,21 +23,29 @@ const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     Type,
-    /// Whether a key of the second server is on both. Nothing follows.
+    /// Whether a key of the second server is on the first, whose scan has then dealt with it.
     Origin,
+    /// The bytes and the elements of a value. They are not compared, but decide how much is asked for at a time.
+    Size(Shape),
+    Count(Shape),
     Deadline,
-    /// By this command.
-    Length(&'static str),
+    /// In place of the deadline, before Redis 7.0.
+    TimeToLive,
+    Cardinality,
+    Dump,
     /// From this offset or rank on.
     String(usize),
     List(usize),
     SortedSet(usize),
-    /// The next names of a hash or a set, which only the first server is asked for.
+    /// The next names of a hash or a set, which only one server is asked for.
     Scan {
+        side: usize,
         is_hash: bool,
         cursor: u64,
     },
     Members(Vec<Bytes>),
+    /// In place of those, before Redis 6.2.
+    Member(Bytes),
     Fields(Vec<Bytes>),
     FieldDeadlines(Vec<Bytes>),
     StreamCounters,
@@ -44,12 +56,25 @@ pub(super) enum Probe {
     Pending(Bytes, String),
 }
 
+/// The type of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    String,
+    List,
+    SortedSet,
+    Set,
+    Hash,
+    Stream,
+    /// A type that kevy does not have, on two other servers.
+    Other,
+}
+
 /// How a key differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mismatch {
     what: &'static str,
     /// Which server has it, if only one does.
-    only_on: Option<usize>,
+    pub(super) only_on: Option<usize>,
     /// Of both replies.
     digest: u64,
 }
@@ -63,62 +88,73 @@ impl Mismatch {
     }
 }
 
-/// Compares keys in one pipeline for each step, beginning with `first`. Only one pair of replies is in memory at a time.
-pub(super) fn run(
-    servers: &mut [Server; 2],
-    keys: &[Bytes],
-    first: &Probe,
-) -> io::Result<Vec<Option<Mismatch>>> {
-    let mut mismatches = vec![None; keys.len()];
-    let mut probes: Vec<_> = (0..keys.len()).map(|at| (at, first.clone())).collect();
-    while !probes.is_empty() {
-        for (at, probe) in &probes {
-            let request = probe.request(&keys[*at]);
-            let words: Vec<&[u8]> = request.iter().map(|word| &word[..]).collect();
-            servers[..probe.servers()]
-                .iter_mut()
-                .for_each(|server| server.send(&words));
-        }
-        servers.iter_mut().try_for_each(Server::flush)?;
-        for (at, probe) in std::mem::take(&mut probes) {
-            let replies = servers[..probe.servers()]
-                .iter_mut()
-                .map(|server| probe.read(server));
-            let replies = replies.collect::<io::Result<Vec<_>>>()?;
-            if let [first, second] = &replies[..]
-                && mismatches[at].is_none()
-            {
-                mismatches[at] = probe.compare(first, second);
-            }
-            probes.extend(probe.next(&replies[0]).into_iter().map(|next| (at, next)));
-        }
-        probes.retain(|(at, _)| mismatches[*at].is_none());
-    }
-    Ok(mismatches)
-}
-
 impl Probe {
-    fn servers(&self) -> usize {
-        if matches!(self, Self::Scan { .. }) {
-            1
+    /// Which of the two servers are asked.
+    pub(super) fn servers(&self) -> Range<usize> {
+        if let Self::Scan { side, .. } = self {
+            *side..side + 1
+        } else if matches!(self, Self::Origin) {
+            0..1
         } else {
-            2
+            0..2
         }
     }
 
-    fn request(&self, key: &Bytes) -> Vec<Bytes> {
+    /// Whether it asks for a chosen number of a value's elements.
+    pub(super) fn is_paged(&self) -> bool {
+        matches!(
+            self,
+            Self::List(_)
+                | Self::SortedSet(_)
+                | Self::Scan { .. }
+                | Self::Entries(_)
+                | Self::Pending(..)
+        )
+    }
+
+    pub(super) fn returns_elements(&self) -> bool {
+        self.is_paged()
+            || matches!(
+                self,
+                Self::Fields(_) | Self::StreamCounters | Self::Groups | Self::Dump
+            )
+    }
+
+    /// The probes that stand in for this one if a server is too old for it.
+    pub(super) fn suited_to(self, servers: &[Server; 2]) -> Vec<Self> {
+        if matches!(self, Self::Deadline) && !servers.iter().all(|server| server.has_pexpiretime) {
+            vec![Self::TimeToLive]
+        } else if let Self::Members(names) = &self
+            && !servers.iter().all(|server| server.has_smismember)
+        {
+            names.iter().cloned().map(Self::Member).collect()
+        } else {
+            vec![self]
+        }
+    }
+
+    /// `page` is the number of elements for a probe that [is paged](Self::is_paged).
+    pub(super) fn request(&self, key: &Bytes, page: usize) -> Vec<Bytes> {
         let range = |from: usize, count: usize| format!("{from} {}", from + count - 1);
         let (command, words, names): (&str, String, &[Bytes]) = match self {
             Self::Type => ("TYPE", String::new(), &[]),
             Self::Origin => ("EXISTS", String::new(), &[]),
             Self::Deadline => ("PEXPIRETIME", String::new(), &[]),
-            Self::Length(command) => (command, String::new(), &[]),
+            Self::TimeToLive => ("PTTL", String::new(), &[]),
+            Self::Size(Shape::String) => ("STRLEN", String::new(), &[]),
+            Self::Size(_) => ("MEMORY USAGE", format!("SAMPLES {SAMPLES}"), &[]),
+            Self::Count(shape) => (shape.length_command(), String::new(), &[]),
+            Self::Cardinality => ("SCARD", String::new(), &[]),
+            Self::Dump => ("DUMP", String::new(), &[]),
+            Self::Member(name) => ("SISMEMBER", String::new(), std::slice::from_ref(name)),
             Self::String(from) => ("GETRANGE", range(*from, STRING_BYTES), &[]),
-            Self::List(from) => ("LRANGE", range(*from, ELEMENTS), &[]),
-            Self::SortedSet(from) => ("ZRANGE", range(*from, ELEMENTS) + " WITHSCORES", &[]),
-            Self::Scan { is_hash, cursor } => (
+            Self::List(from) => ("LRANGE", range(*from, page), &[]),
+            Self::SortedSet(from) => ("ZRANGE", range(*from, page) + " WITHSCORES", &[]),
+            Self::Scan {
+                is_hash, cursor, ..
+            } => (
                 if *is_hash { "HSCAN" } else { "SSCAN" },
-                format!("{cursor} COUNT {ELEMENTS}"),
+                format!("{cursor} COUNT {page}"),
                 &[],
             ),
             Self::Members(names) => ("SMISMEMBER", String::new(), names),
@@ -127,9 +163,9 @@ impl Probe {
                 ("HPEXPIRETIME", format!("FIELDS {}", names.len()), names)
             }
             Self::StreamCounters => ("XINFO STREAM", String::new(), &[]),
-            Self::Entries(from) => ("XRANGE", format!("{from} + COUNT {ELEMENTS}"), &[]),
+            Self::Entries(from) => ("XRANGE", format!("{from} + COUNT {page}"), &[]),
             Self::Groups => ("XINFO GROUPS", String::new(), &[]),
-            Self::Pending(_, from) => ("XPENDING", format!("{from} + {ELEMENTS}"), &[]),
+            Self::Pending(_, from) => ("XPENDING", format!("{from} + {page}"), &[]),
         };
         let split = |text: &str| -> Vec<Bytes> {
             text.split_terminator(' ')
@@ -146,7 +182,7 @@ impl Probe {
     }
 
     /// The reply, without what may differ between a primary and its replica.
-    fn read(&self, server: &mut Server) -> io::Result<Reply> {
+    pub(super) fn read(&self, server: &mut Server) -> io::Result<Reply> {
         let reply = server.read()?;
         let pick = |of: &Reply, names: &[&str]| {
             Reply::Array(names.iter().map(|name| field(of, name).clone()).collect())
@@ -162,11 +198,11 @@ impl Probe {
         };
         Ok(match (self, &reply) {
             // Fields of such a server have no deadlines.
-            (Self::FieldDeadlines(names), Reply::Error(error))
-                if error.starts_with(b"ERR unknown command") =>
-            {
+            (Self::FieldDeadlines(names), _) if is_unknown_command(&reply) => {
                 Reply::Array(vec![Reply::Integer(-1); names.len()])
             }
+            // A server may forbid `MEMORY`. Its values are then read more cautiously.
+            (Self::Size(_), _) => reply,
             (_, Reply::Error(error))
                 if CHANGED
                     .iter()
@@ -207,28 +243,38 @@ impl Probe {
         })
     }
 
-    fn compare(&self, first: &Reply, second: &Reply) -> Option<Mismatch> {
+    /// Times to live count as equal within `slack`.
+    pub(super) fn compare(
+        &self,
+        first: &Reply,
+        second: &Reply,
+        slack: Duration,
+    ) -> Option<Mismatch> {
         let (what, absent) = match self {
-            _ if first == second && !matches!(first, Reply::Error(_)) => return None,
-            // The scan of the first server has dealt with that.
-            Self::Origin if *first != Reply::Integer(0) => return None,
-            Self::Origin => ("the type is", Some(Reply::Integer(0))),
+            _ if self.agree(first, second, slack) => return None,
+            Self::Origin | Self::Size(_) | Self::Count(_) => return None,
             Self::Type => ("the type is", Some(Reply::Simple("none".into()))),
-            Self::Deadline => ("the deadline is", None),
-            Self::Length(_) => ("the number of elements is", None),
+            Self::Deadline | Self::TimeToLive => ("the deadline is", None),
+            Self::Cardinality => ("the number of elements is", None),
             Self::String(_) | Self::List(_) | Self::SortedSet(_) | Self::Entries(_) => {
                 ("the value is", None)
             }
-            Self::Scan { .. } | Self::Members(_) | Self::Fields(_) => ("the value is", None),
+            Self::Scan { .. }
+            | Self::Members(_)
+            | Self::Member(_)
+            | Self::Fields(_)
+            | Self::Dump => ("the value is", None),
             Self::FieldDeadlines(_) => ("the deadlines of its fields are", None),
             Self::StreamCounters => ("the length or the ids of the stream are", None),
             Self::Groups => ("the consumer groups are", None),
             Self::Pending(..) => ("the pending entries are", None),
         };
         let (mut hasher, mut bytes) = (DefaultHasher::new(), BytesMut::new());
-        [first, second]
-            .iter()
-            .for_each(|reply| reply.encode(&mut bytes));
+        // A time to live differs at each reading, which is no change of the key.
+        if !matches!(self, Self::TimeToLive) {
+            first.encode(&mut bytes);
+            second.encode(&mut bytes);
+        }
         hasher.write(&bytes);
         let only_on =
             absent.and_then(|absent| [second, first].iter().position(|reply| **reply == absent));
@@ -239,28 +285,49 @@ impl Probe {
         })
     }
 
-    /// What to ask after the first server's reply.
-    fn next(&self, reply: &Reply) -> Vec<Self> {
+    fn agree(&self, first: &Reply, second: &Reply, slack: Duration) -> bool {
+        match (self, first, second) {
+            (_, Reply::Error(_), _) => false,
+            (Self::TimeToLive, Reply::Integer(one @ 0..), Reply::Integer(other @ 0..)) => {
+                Duration::from_millis(one.abs_diff(*other)) <= slack
+            }
+            // Redis 6 lacks some of the counters.
+            (Self::StreamCounters, Reply::Array(one), Reply::Array(other)) => {
+                let mut pairs = one.iter().zip(other);
+                pairs.all(|(one, other)| one == other || [one, other].contains(&&Reply::Null))
+            }
+            _ => first == second,
+        }
+    }
+
+    /// What to ask after the reply of the first server that was asked, for `page` elements.
+    pub(super) fn next(&self, reply: &Reply, page: usize) -> Vec<Self> {
         let all = items(reply);
-        let behind_last = || {
-            let id = all
-                .get(ELEMENTS - 1)
-                .and_then(|entry| items(entry).first())
-                .map(text)?;
-            // No id is greater.
-            let is_greatest = id == format!("{0}-{0}", u64::MAX);
-            (!is_greatest).then(|| format!("({}", id.escape_ascii()))
-        };
+        let behind_last = || id_behind(all.get(page.checked_sub(1)?)?);
         match self {
-            Self::Type => Self::of_type(&text(reply)),
+            Self::Origin if *reply == Reply::Integer(0) => vec![Self::Type],
+            Self::Type => Shape::of_type(&text(reply))
+                .map(Self::Size)
+                .into_iter()
+                .collect(),
+            Self::Size(shape) | Self::Count(shape) => shape.probes(),
+            Self::Fields(names) => {
+                // A scan may name fields that have expired. They have no value.
+                let live = names
+                    .iter()
+                    .zip(all)
+                    .filter(|(_, value)| **value != Reply::Null);
+                let live: Vec<Bytes> = live.map(|(name, _)| name.clone()).collect();
+                Vec::from_iter((!live.is_empty()).then_some(Self::FieldDeadlines(live)))
+            }
             Self::String(from) if text(reply).len() == STRING_BYTES => {
                 vec![Self::String(from + STRING_BYTES)]
             }
-            Self::List(from) if all.len() == ELEMENTS => vec![Self::List(from + ELEMENTS)],
-            Self::SortedSet(from) if all.len() == 2 * ELEMENTS => {
-                vec![Self::SortedSet(from + ELEMENTS)]
+            Self::List(from) if all.len() == page => vec![Self::List(from + page)],
+            Self::SortedSet(from) if all.len() == 2 * page => {
+                vec![Self::SortedSet(from + page)]
             }
-            Self::Scan { is_hash, .. } => Self::after_scan(*is_hash, reply),
+            Self::Scan { side, is_hash, .. } => Self::after_scan(*side, *is_hash, reply),
             Self::Entries(_) => behind_last().map(Self::Entries).into_iter().collect(),
             Self::Groups => {
                 let names = all.iter().filter_map(|group| items(group).first());
@@ -274,52 +341,104 @@ impl Probe {
                 .collect(),
             Self::Origin
             | Self::Deadline
-            | Self::Length(_)
+            | Self::TimeToLive
+            | Self::Cardinality
+            | Self::Dump
             | Self::String(_)
             | Self::List(_)
             | Self::SortedSet(_)
             | Self::Members(_)
-            | Self::Fields(_)
+            | Self::Member(_)
             | Self::FieldDeadlines(_)
             | Self::StreamCounters => Vec::new(),
         }
     }
 
-    fn of_type(name: &[u8]) -> Vec<Self> {
-        let scan = |is_hash| Self::Scan { is_hash, cursor: 0 };
-        let mut probes = match name {
-            b"none" => return Vec::new(),
-            b"string" => vec![Self::String(0)],
-            b"list" => vec![Self::List(0)],
-            b"zset" => vec![Self::SortedSet(0)],
-            b"set" => vec![Self::Length("SCARD"), scan(false)],
-            b"hash" => vec![Self::Length("HLEN"), scan(true)],
-            b"stream" => vec![
-                Self::StreamCounters,
-                Self::Entries("-".into()),
-                Self::Groups,
-            ],
-            // A type that kevy does not have, on two other servers.
-            _ => vec![Self::Length("DUMP")],
-        };
-        probes.push(Self::Deadline);
-        probes
-    }
-
-    fn after_scan(is_hash: bool, reply: &Reply) -> Vec<Self> {
-        let (cursor, elements) = page(reply).unwrap_or_default();
+    fn after_scan(side: usize, is_hash: bool, reply: &Reply) -> Vec<Self> {
+        let (cursor, elements) = server::page(reply).unwrap_or_default();
         let names = elements.iter().step_by(1 + usize::from(is_hash));
         let names: Vec<Bytes> = names
             .map(|name| Bytes::copy_from_slice(&text(name)))
             .collect();
         let mut probes = match (names.is_empty(), is_hash) {
             (true, _) => Vec::new(),
-            (false, true) => vec![Self::Fields(names.clone()), Self::FieldDeadlines(names)],
+            (false, true) => vec![Self::Fields(names)],
             (false, false) => vec![Self::Members(names)],
         };
-        probes.extend((cursor != 0).then_some(Self::Scan { is_hash, cursor }));
+        probes.extend((cursor != 0).then_some(Self::Scan {
+            side,
+            is_hash,
+            cursor,
+        }));
         probes
     }
+}
+
+impl Shape {
+    fn of_type(name: &[u8]) -> Option<Self> {
+        Some(match name {
+            b"none" => return None,
+            b"string" => Self::String,
+            b"list" => Self::List,
+            b"zset" => Self::SortedSet,
+            b"set" => Self::Set,
+            b"hash" => Self::Hash,
+            b"stream" => Self::Stream,
+            _ => Self::Other,
+        })
+    }
+
+    pub(super) fn has_elements(self) -> bool {
+        !matches!(self, Self::String | Self::Other)
+    }
+
+    fn length_command(self) -> &'static str {
+        match self {
+            Self::String => "STRLEN",
+            Self::List => "LLEN",
+            Self::SortedSet => "ZCARD",
+            Self::Set => "SCARD",
+            Self::Hash => "HLEN",
+            Self::Stream => "XLEN",
+            Self::Other => "EXISTS",
+        }
+    }
+
+    /// The first probes of a value and its deadline.
+    fn probes(self) -> Vec<Probe> {
+        let scan = |side| Probe::Scan {
+            side,
+            is_hash: self == Self::Hash,
+            cursor: 0,
+        };
+        let mut probes = match self {
+            Self::String => vec![Probe::String(0)],
+            Self::List => vec![Probe::List(0)],
+            Self::SortedSet => vec![Probe::SortedSet(0)],
+            Self::Set => vec![Probe::Cardinality, scan(0)],
+            // The `HLEN` of Redis and Valkey counts fields that have expired, so only a scan shows what the second server has in addition.
+            Self::Hash => vec![scan(0), scan(1)],
+            Self::Stream => vec![
+                Probe::StreamCounters,
+                Probe::Entries("-".into()),
+                Probe::Groups,
+            ],
+            Self::Other => vec![Probe::Dump],
+        };
+        probes.push(Probe::Deadline);
+        probes
+    }
+}
+
+/// The least stream id above that of `entry`, if there is one. Redis 6.0 has no exclusive ranges.
+fn id_behind(entry: &Reply) -> Option<String> {
+    let id = text(items(entry).first()?);
+    let (time, sequence) = str::from_utf8(&id).ok()?.split_once('-')?;
+    let (time, sequence): (u64, u64) = (time.parse().ok()?, sequence.parse().ok()?);
+    Some(match sequence.checked_add(1) {
+        Some(next) => format!("{time}-{next}"),
+        None => format!("{}-0", time.checked_add(1)?),
+    })
 }
 
 /// The registers of a `HyperLogLog`. Its bytes also depend on the settings, and on whether it was counted.

@@ -20,6 +20,9 @@ pub(super) struct Server {
     output: BytesMut,
     input: BytesMut,
     piece: Box<[u8]>,
+    /// These commands came with Redis 7.0 and 6.2.
+    pub(super) has_pexpiretime: bool,
+    pub(super) has_smismember: bool,
 }
 
 impl fmt::Display for Server {
@@ -42,10 +45,10 @@ impl Server {
             output: BytesMut::new(),
             input: BytesMut::new(),
             piece: vec![0; READ_BYTES].into(),
+            has_pexpiretime: false,
+            has_smismember: false,
         };
-        server.send(&[b"PING"]);
-        server.flush()?;
-        if matches!(server.read()?, Reply::Error(text) if text.starts_with(b"NOAUTH")) {
+        if matches!(server.ask(&[b"PING"])?, Reply::Error(text) if text.starts_with(b"NOAUTH")) {
             let password = std::env::var_os("REDISCLI_AUTH");
             let password = password
                 .ok_or_else(|| server.fault("it wants a password: put that in REDISCLI_AUTH"))?;
@@ -59,6 +62,10 @@ impl Server {
                 server.fault("it refuses the password: check REDISCLI_AUTH and --user")
             })?;
         }
+        // Reads would otherwise count as use, and change which keys are evicted. Redis before 7.2 refuses this.
+        server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
+        server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME", b""])?);
+        server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER", b"", b""])?);
         Ok(server)
     }
 
@@ -97,11 +104,19 @@ impl Server {
         }
     }
 
-    /// One request, which must succeed.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
+    fn ask(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         self.send(words);
         self.flush()?;
-        let reply = self.read()?;
+        self.read()
+    }
+
+    /// One request, which must succeed.
+    pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
+        let reply = self.ask(words)?;
+        self.success(words, reply)
+    }
+
+    fn success(&self, words: &[&[u8]], reply: Reply) -> io::Result<Reply> {
         if let Reply::Error(text) = &reply {
             return Err(self.fault(format!("{}: {}", words[0].escape_ascii(), unexpected(text))));
         }
@@ -130,9 +145,14 @@ impl Server {
         Ok((cursor, keys.iter().map(text).collect()))
     }
 
-    /// The code of each function library.
+    /// The code of each function library. Redis 6 has none.
     pub(super) fn libraries(&mut self) -> io::Result<BTreeMap<Bytes, Bytes>> {
-        let reply = self.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+        let words: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
+        let reply = self.ask(&words)?;
+        if is_unknown_command(&reply) {
+            return Ok(BTreeMap::new());
+        }
+        let reply = self.success(&words, reply)?;
         let library = |of| {
             (
                 text(field(of, "library_name")),
@@ -141,6 +161,10 @@ impl Server {
         };
         Ok(items(&reply).iter().map(library).collect())
     }
+}
+
+pub(super) fn is_unknown_command(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"ERR unknown command"))
 }
 
 pub(super) fn text(reply: &Reply) -> Bytes {

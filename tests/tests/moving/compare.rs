@@ -3,6 +3,7 @@
 use super::*;
 use kevy_tests::contents::fill;
 use kevy_tests::counter::Counter;
+use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
 
 /// The same keys on both, in values that take several requests. Each test changes only one of them.
@@ -122,4 +123,100 @@ fn a_comparison_that_cannot_be_made_fails() {
         .env("REDISCLI_AUTH", "sesame")
         .output();
     assert!(output.unwrap().status.success());
+}
+
+#[test]
+fn a_comparison_makes_a_nearly_full_redis_evict_nothing() {
+    let (redis, kevy) = (redis(&[]), Spec::threads(2).durable().start());
+    let fill = "local value = string.rep('v', 8000) for key = 1, 10 do \
+        redis.call('SET', 'string' .. key, string.rep(value, 100)) for at = 1, 100 do \
+        redis.call('RPUSH', 'list' .. key, value) redis.call('HSET', 'hash' .. key, at, value) \
+        redis.call('SADD', 'set' .. key, at .. value) redis.call('ZADD', 'zset' .. key, at, at .. value) \
+        redis.call('XADD', 'stream' .. key, '*', 'f', value) end end";
+    assert_eq!(redis.connect().ask(&["EVAL", fill, "0"]), Reply::Null);
+    follow(kevy.port(), redis.port());
+    let used: u64 = field(redis.port(), "used_memory").parse().unwrap();
+    let limit = used + (3 << 20);
+    run_all(
+        redis.port(),
+        &format!("CONFIG SET maxmemory-policy allkeys-lru maxmemory {limit}"),
+    );
+    assert_equal(redis.port(), kevy.port());
+    assert_eq!(field(redis.port(), "evicted_keys"), "0");
+}
+
+#[test]
+fn a_comparison_does_not_count_as_a_use_of_the_keys() {
+    let servers = [(); 2].map(|()| Spec::threads(1).start());
+    for server in &servers {
+        run_all(
+            server.port(),
+            "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0; SET k v",
+        );
+    }
+    let frequency = || servers[0].connect().run("OBJECT FREQ k").integer();
+    let before = frequency();
+    assert_equal(servers[0].port(), servers[1].port());
+    assert_eq!(frequency(), before);
+}
+
+#[test]
+fn expired_fields_are_no_difference_and_hide_none() {
+    let (redis, kevy) = (
+        redis(&["--enable-debug-command", "yes"]),
+        Spec::threads(1).start(),
+    );
+    // A Redis before 7.4 has no such fields, and a second kevy takes its place.
+    let (second, has_them) = (
+        Spec::threads(1).start(),
+        !matches!(redis.connect().run("HTTL h FIELDS 1 f"), Reply::Error(_)),
+    );
+    let source = if has_them {
+        redis.port()
+    } else {
+        second.port()
+    };
+    run_all(
+        source,
+        "DEBUG SET-ACTIVE-EXPIRE 0; HSET h brief 1 lasting 2; HSET gone brief 1",
+    );
+    run_all(
+        source,
+        "MULTI; HPEXPIRE h 50 FIELDS 1 brief; HPEXPIRE gone 50 FIELDS 1 brief; EXEC; CLIENT PAUSE 600000 WRITE",
+    );
+    run_all(kevy.port(), "HSET h lasting 2");
+    assert_equal(source, kevy.port());
+    assert_equal(kevy.port(), source);
+    run_all(kevy.port(), "HSET h more 3; HSET extra f 1");
+    let (_, words) = compared(source, kevy.port(), 0);
+    for line in [
+        "\"h\": the value is",
+        "\"extra\": only on",
+        "different: 2 differences",
+    ] {
+        assert!(words.contains(line), "{words}");
+    }
+}
+
+#[test]
+fn a_redis_without_the_commands_of_newer_versions_is_compared() {
+    let missing = ["PEXPIRETIME", "FUNCTION", "SMISMEMBER", "MEMORY"];
+    let flags = missing.map(|name| ["--rename-command", name, ""]);
+    let (redis, kevy) = (redis(flags.as_flattened()), Spec::threads(2).start());
+    for port in [redis.port(), kevy.port()] {
+        fill(&mut connect(port), "", 700);
+    }
+    assert_equal(redis.port(), kevy.port());
+    run_all(
+        kevy.port(),
+        "PEXPIREAT small 4000000900000; SREM 700:set m699; SADD 700:set other",
+    );
+    let (_, words) = compared(redis.port(), kevy.port(), 0);
+    for line in [
+        "\"small\": the deadline is",
+        "\"700:set\": the value is",
+        "different: 2 differences",
+    ] {
+        assert!(words.contains(line), "{words}");
+    }
 }
