@@ -9,6 +9,7 @@ use std::time::Duration;
 
 /// A longer time between two readings of the clock is a stall: even an idle shard takes a turn every second.
 const STALL: Duration = Duration::from_millis(1500);
+const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Reads the clocks.
 pub trait Clock {
@@ -57,6 +58,12 @@ pub(super) struct Time {
     last_unix: UnixMillis,
     /// When the last stall ended, and how long it was.
     stall: (Instant, Duration),
+    /// What the monotonic clock needs added for its milliseconds to begin with those of the wall clock.
+    phase_nanos: u64,
+    /// When the wall clock leaves the millisecond of its last reading.
+    outdated_at: Instant,
+    /// When the turn began, or last had to wait for a latch.
+    working_since: Instant,
 }
 
 impl fmt::Debug for Time {
@@ -71,6 +78,32 @@ impl Env {
     /// Lets the shard read the time within a turn.
     pub(crate) fn set_clock(&mut self, clock: Rc<RefCell<dyn Clock>>) {
         self.time.clock = Some(clock);
+        self.align_clocks();
+    }
+
+    /// Measures where the milliseconds of the wall clock begin. That changes only when the wall clock is set.
+    pub(crate) fn align_clocks(&mut self) {
+        let wall_nanos = self.read_unix_micros().rem_euclid(1000) as u64 * 1000;
+        let own_nanos = self.clock().nanos % NANOS_PER_MILLI;
+        self.time.phase_nanos = (NANOS_PER_MILLI + wall_nanos - own_nanos) % NANOS_PER_MILLI;
+    }
+
+    /// Whether the wall clock has moved on from its last reading by the time `at`.
+    #[inline]
+    pub(crate) fn is_outdated_at(&self, at: Instant) -> bool {
+        at >= self.time.outdated_at
+    }
+
+    /// The shard has waited until its last reading of the clocks, and works from then on.
+    #[inline]
+    pub(crate) fn end_waiting(&mut self) {
+        self.time.working_since = self.now.monotonic;
+    }
+
+    /// How long the shard has worked since it last waited.
+    #[inline]
+    pub(crate) fn time_at_work(&self) -> Duration {
+        self.clock().saturating_since(self.time.working_since)
     }
 
     /// The time at this very moment, where the host has a clock for that.
@@ -91,6 +124,9 @@ impl Env {
         if before + STALL < now.monotonic {
             self.time.stall = (now.monotonic, now.monotonic.saturating_since(before));
         }
+        let passed_nanos = (now.monotonic.nanos + self.time.phase_nanos) % NANOS_PER_MILLI;
+        self.time.outdated_at =
+            Instant::from_nanos(now.monotonic.nanos + NANOS_PER_MILLI - passed_nanos);
         std::mem::replace(&mut self.time.last_unix, now.unix)
     }
 

@@ -71,7 +71,7 @@ impl Clients {
         timeout: Option<Duration>,
         timeout_reply: BytesMut,
     ) {
-        let deadline = timeout.map(|timeout| env.now().monotonic + timeout);
+        let deadline = timeout.map(|timeout| env.clock() + timeout);
         self.blocking
             .deadlines
             .extend(deadline.map(|at| (at, session.slot)));

@@ -93,12 +93,9 @@ impl Shard {
         if !self.stores.has_joined() && session.state == State::Open {
             self.park(session);
         }
-        if !self.exec.is_attending {
-            self.stores.release();
-        }
+        self.begin_input();
         let mut decoder = std::mem::take(&mut session.decoder);
         let (mut window, mut position) = (self.exec.window.take().unwrap_or_default(), 0);
-        self.metrics.start_stopwatch(&self.env);
         let slice = Slice {
             end: self.metrics.last_reading() + TIME_SLICE,
             output_end: session.replies.len_bytes() + SLICE_BYTES,
@@ -161,6 +158,16 @@ impl Shard {
         }
         session.decoder = decoder;
         position
+    }
+
+    /// In the middle of a script, the latches and the time stay those of the script.
+    #[inline]
+    fn begin_input(&mut self) {
+        self.metrics.start_stopwatch(&self.env);
+        if !self.exec.is_attending {
+            self.stores.release();
+            self.advance_time_to(self.metrics.last_reading());
+        }
     }
 
     #[inline]

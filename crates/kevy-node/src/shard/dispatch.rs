@@ -87,6 +87,17 @@ impl Shard {
         }
     }
 
+    fn prepare_for(&mut self, message: &Message) {
+        self.flush_batches_for(message);
+        // These carry the requests of other shards' clients, whose timeouts count from now.
+        if matches!(
+            message,
+            Message::Ask(..) | Message::Control(_) | Message::ToNode(_) | Message::Scope(_)
+        ) {
+            self.advance_time_to(self.env.clock());
+        }
+    }
+
     /// A message may change what the requests in the open batch were admitted under. A mark also tells that all earlier ones have run.
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
@@ -102,8 +113,8 @@ impl Shard {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
     pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
-        self.flush_batches_for(&message);
         let is_sweep = message.is_sweep();
+        self.prepare_for(&message);
         match message {
             Message::Join(shared) => self.join(shared),
 

@@ -196,6 +196,7 @@ impl Shard {
             self.env.keep_alives().note_turn(id, now.monotonic);
         }
         self.set_time(now);
+        self.env.end_waiting();
         self.clients.make_room_for_mail(&mut self.env, &self.stores);
         self.evict_clients();
         self.end_pause_if_due();
@@ -273,7 +274,7 @@ impl Shard {
     /// Ends a turn that began at the time given to [`Shard::handle_time`]: for statistics. Debug builds and the simulator check
     /// the invariants of all parts here.
     pub fn end_turn(&mut self) {
-        let took = self.env.clock().saturating_since(self.env.now().monotonic);
+        let took = self.env.time_at_work();
         let stats = self.metrics.stats();
         stats.longest_turn = stats.longest_turn.max(took);
         stats.busy += took;

@@ -31,6 +31,7 @@ mod rename_tests;
 mod replica_wait_tests;
 mod scan_tests;
 mod script_tests;
+mod time_tests;
 
 /// All shards of one process.
 pub(super) struct Process {
@@ -46,6 +47,10 @@ pub(super) type Client = (u16, Slot);
 
 impl Process {
     pub(super) fn new(shards: u16, seed: u64) -> Self {
+        Self::with_fine_clock(shards, seed, None)
+    }
+
+    fn with_fine_clock(shards: u16, seed: u64, fine_clock: Option<fn() -> Instant>) -> Self {
         let mut settings = Settings::default();
         settings.server.threads = shards;
         // With an odd seed smaller parts go to their owners.
@@ -55,7 +60,10 @@ impl Process {
             id: ShardId(id),
             settings: Arc::clone(&settings),
             seed: seed + u64::from(id),
-            process: super::Process::default(),
+            process: super::Process {
+                fine_clock,
+                ..super::Process::default()
+            },
             now: Now::default(),
             journal: None,
             replication: ReplicationConfig::default(),

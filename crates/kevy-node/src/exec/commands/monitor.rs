@@ -65,7 +65,7 @@ pub(super) fn pause(
     if timeout_ms > (i64::MAX - shard.env.now().unix.0) as u64 {
         return Err(ErrorReply::text("ERR timeout is out of range"));
     }
-    let until = shard.env.now().monotonic + Duration::from_millis(timeout_ms);
+    let until = shard.env.clock() + Duration::from_millis(timeout_ms);
     Ok(Outcome::Ask(Query::Pause(mode, until), Finish::ok()))
 }
 

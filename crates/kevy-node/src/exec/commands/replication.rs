@@ -244,7 +244,7 @@ fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
 
 /// When a wait that begins now is over.
 fn until(shard: &Shard, timeout: Option<Duration>) -> Option<Instant> {
-    timeout.map(|timeout| shard.env.now().monotonic + timeout)
+    timeout.map(|timeout| shard.env.clock() + timeout)
 }
 
 /// `WAIT numreplicas timeout`.

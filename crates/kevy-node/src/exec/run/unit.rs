@@ -8,7 +8,7 @@ use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
-use kevy_proto::time::Now;
+use kevy_proto::time::{Instant, Now};
 
 const UNREPLICATED: ErrorReply = ErrorReply::text(
     "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
@@ -73,7 +73,23 @@ impl Shard {
 
     /// Between units: reads the clocks again, after a wait that may have been long.
     pub(super) fn refresh_time(&mut self) {
+        self.read_time();
+        self.env.end_waiting();
+    }
+
+    /// Between units: a request has arrived by `at`. The turn may have begun long before, and no request may run at a time
+    /// before it was sent, or its deadlines would end early.
+    #[inline]
+    pub(crate) fn advance_time_to(&mut self, at: Instant) {
+        if self.env.is_outdated_at(at) {
+            self.read_time();
+        }
+    }
+
+    #[cold]
+    fn read_time(&mut self) {
         if let Some(now) = self.env.read_clocks() {
+            self.env.align_clocks();
             self.set_time(now);
         }
     }
