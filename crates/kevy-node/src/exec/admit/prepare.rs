@@ -13,6 +13,7 @@ use kevy_engine::executor::Reach;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
+use kevy_proto::slot::slot_of;
 
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,11 +210,16 @@ impl Shard {
     /// Whether the planned write may unblock a client that only an exclusive unit can serve.
     #[inline]
     fn may_serve_ordered(&mut self, session: &Session, command: &Command, args: Args<'_>) -> bool {
+        // A confined script may `COPY` a key into another database.
+        let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
+            || command.flags.contains(Flags::RUNS_SCRIPT);
         self.exec.plan.keys().iter().any(|&(position, id)| {
             let key = KeyRef::new(session.selection.database, args.at(position));
+            if reaches_databases {
+                return self.stores.ordered_slots().contains(slot_of(key.key));
+            }
             let waiters = &self.stores.get(id).waiters;
-            waiters.has_ordered()
-                && (waiters.is_awaited(key) || matches!(command.kind(), Kind::Move | Kind::Copy))
+            waiters.has_ordered() && waiters.is_awaited(key)
         })
     }
 

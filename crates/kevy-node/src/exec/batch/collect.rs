@@ -101,13 +101,14 @@ impl Shard {
             };
         }
         window.clear();
-        if collector.writes
+        let needs_group = collector.writes
             && self.durability.has_log()
             && !self.env.is_mutant(Mutation::UngroupedPipeline)
-            && kind == Kind::Ordered
-        {
+            && kind == Kind::Ordered;
+        if needs_group {
             collector.group_with(self.preceding_stores(session));
         }
+        collector.tie_parts(needs_group);
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
         if !is_mutant {
             session.state = State::Blocked;
@@ -429,10 +430,16 @@ impl Collector<'_> {
                 self.add_caller(store);
             }
         }
+    }
+
+    /// Makes the parts of a pipeline with several stores depend on each other. If one were refused behind a slow script while the
+    /// others ran, the pipeline would have holes.
+    fn tie_parts(&mut self, needs_group: bool) {
         if self.pipeline.cursors.len() > 1 {
             for at in 0..self.pipeline.cursors.len() {
                 let part = self.part(self.pipeline.cursors[at].0);
-                (part.has_shares, part.needs_group) = (true, true);
+                part.has_shares = true;
+                part.needs_group |= needs_group;
             }
         }
     }

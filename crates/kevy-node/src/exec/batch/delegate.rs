@@ -146,7 +146,7 @@ impl Shard {
 
     /// Begins the unit of a script. False if it would be refused or have to wait, which is left to its own shard.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
-        (self.exec.unit.is_out_of_memory, self.exec.unit.unix_micros) = (false, None);
+        self.exec.unit.forget_client();
         self.make_room()
             && self.acquire_all().is_ok()
             && self.begin_unit()

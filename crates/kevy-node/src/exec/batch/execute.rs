@@ -304,8 +304,8 @@ impl Shard {
         replies.refused.push(step.start);
     }
 
-    /// A slow script holds the latches: refuses the parts behind it, unless other stores may have run shares of their units.
-    pub(in crate::exec) fn refuse_parts(&mut self, error: &ErrorReply) {
+    /// A slow script holds the latches: refuses the parts behind it, unless other stores may have run shares of their pipelines.
+    pub(crate) fn refuse_parts(&mut self, error: &ErrorReply) {
         for id in self.stores.held().to_vec() {
             while let Some(mut part) = self
                 .shared

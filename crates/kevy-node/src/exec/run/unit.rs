@@ -43,6 +43,15 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) needs_group: bool,
 }
 
+impl Unit {
+    /// Forgets the client of the last unit, for a unit that no session of this shard has asked for.
+    pub(in crate::exec) fn forget_client(&mut self) {
+        (self.selection, self.no_touch) = (Selection::default(), false);
+        (self.scanned_store, self.is_node_local) = (None, false);
+        (self.is_out_of_memory, self.unix_micros) = (false, None);
+    }
+}
+
 impl Shard {
     /// Begins a turn at `now`.
     pub(crate) fn set_time(&mut self, now: Now) {

@@ -69,8 +69,7 @@ impl Shard {
     pub(crate) fn apply_from_redis(&mut self) {
         if self.try_latch_all() && self.begin_unit() && self.has_work_from_redis() {
             self.exec.asker = Asker::default();
-            (self.exec.unit.no_touch, self.exec.unit.scanned_store) = (false, None);
-            self.exec.unit.is_node_local = false;
+            self.exec.unit.forget_client();
             self.exec.upstream.is_at_work = !self.env.is_mutant(Mutation::UngroupedUpstream);
             // What was alive for the primary must be alive here.
             self.set_expiry_modes(ExpiryMode::Ignore);

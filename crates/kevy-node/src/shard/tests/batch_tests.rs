@@ -1,6 +1,7 @@
 //! Pipelines that run in batches.
 
 use super::*;
+use kevy_proto::resp::ErrorReply;
 use std::time::Duration;
 
 pub(super) fn encode(lines: &[String]) -> Vec<u8> {
@@ -355,6 +356,80 @@ fn delegated_scripts_of_a_killed_client_do_not_run() {
     let (mut process, [_, other]) = delegating("return(redis.call('incr','n'))");
     assert_eq!(process.ask(other, "CLIENT KILL TYPE normal"), ":1\r\n");
     assert_eq!(process.ask(other, "EXISTS n"), ":0\r\n");
+}
+
+#[test]
+fn a_delegated_script_inherits_nothing_from_the_last_client_of_shard_0() {
+    let (mut process, [client, other]) = delegating("return(redis.call('dbsize'))");
+    let mut startup = kevy_config::Startup::default();
+    startup.node_local = true;
+    process.shards[0].set_startup(startup);
+    let [near, far] = [0, 1].map(|shard| key_on("k", shard, 2));
+    process.send(other, &encode(&[format!("MSET {near} 1 {far} 1")]));
+    let local = process.connect(0, 0, Door::Shard(ShardId(0)));
+    process.send(local, &encode(&["DBSIZE".into()]));
+    process.settle();
+    assert_eq!(process.take(local), ":1\r\n");
+    assert_eq!(process.take(client), ":2\r\n".repeat(20));
+}
+
+#[test]
+fn a_slow_script_refuses_a_queued_pipeline_whole_or_not_at_all() {
+    for (first_store, expected) in [(0, ":1\r\n"), (1, "-BUSY\r\n")] {
+        let (mut process, [client, _], _) = two_shards();
+        assert!(process.shards[1].stores.try_latch(ShardId(1)));
+        let lines: Vec<_> = (0..20)
+            .map(|n| key_on(&format!("k{n}:"), first_store.max(n % 2), 2))
+            .map(|key| format!("INCR {key}"))
+            .collect();
+        process.send(client, &encode(&lines));
+        process.shards[1].refuse_parts(&ErrorReply::text("BUSY"));
+        process.shards[1].stores.release();
+        process.settle();
+        assert_eq!(process.take(client), expected.repeat(20));
+    }
+}
+
+/// Each script leaves one element at `KEYS[2]` in database 1, for a caller in database 0.
+const PUSHES_INTO_DATABASE_1: [&str; 5] = [
+    "redis.call('copy',KEYS[1],KEYS[2],'db',1)",
+    "redis.call('copy',KEYS[1],KEYS[2],'db',1);error('late')",
+    "redis.call('rename',KEYS[1],KEYS[2]);redis.call('move',KEYS[2],1)",
+    "redis.call('rename',KEYS[1],KEYS[2]);redis.call('swapdb',0,1)",
+    "redis.call('select',1);redis.call('rpush',KEYS[2],'job')",
+];
+
+#[test]
+fn a_client_that_is_blocked_in_another_database_is_served_right_after_a_script() {
+    let [source, awaited] = ["source", "awaited"].map(|name| key_on(name, 1, 2));
+    let other = key_on("other", 0, 2);
+    let waits = [
+        format!("BLPOP {awaited} 0"),
+        format!("BLPOP {other} {awaited} 0"),
+        format!("BLMOVE {awaited} {other} LEFT LEFT 0"),
+    ];
+    for (script, wait) in PUSHES_INTO_DATABASE_1
+        .iter()
+        .flat_map(|script| waits.iter().map(move |wait| (script, wait)))
+    {
+        let eval = format!("EVAL {script} 2 {source} {awaited}");
+        let alone = vec![eval.clone()];
+        let transaction = vec!["MULTI".into(), eval.clone(), "EXEC".into()];
+        let batch = [vec![format!("LLEN {other}"); 20], vec![eval]].concat();
+        for (shard, mut lines) in [0, 1]
+            .into_iter()
+            .flat_map(|shard| [&alone, &transaction, &batch].map(|of| (shard, of.clone())))
+        {
+            let mut process = Process::new(2, 0);
+            let [client, waiter] = [0, 1].map(|slot| process.connect(shard, slot, Door::Main));
+            process.ask(client, &format!("RPUSH {source} job"));
+            process.ask(waiter, &format!("SELECT 1\r\n{wait}"));
+            lines.extend(["SELECT 1".into(), format!("LPOP {awaited}")]);
+            let replies = process.pipeline(client, &lines);
+            assert!(replies.ends_with("+OK\r\n$-1\r\n"), "{wait}, {lines:?}");
+            assert!(process.take(waiter).ends_with("job\r\n"), "{lines:?}");
+        }
+    }
 }
 
 #[test]
