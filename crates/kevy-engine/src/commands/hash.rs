@@ -10,7 +10,7 @@ mod random;
 mod read;
 
 use super::columns::in_group;
-use crate::value::{EncodingLimits, Hash};
+use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
@@ -96,17 +96,27 @@ fn edit<R>(
 fn edit_or_create<R>(
     cx: &mut Context<'_>,
     key: &[u8],
-    change: impl FnOnce(&mut Hash, i64, &EncodingLimits) -> R,
+    mut change: impl FnOnce(&mut Hash, i64, &EncodingLimits) -> R,
 ) -> Result<R, ErrorReply> {
     let now_ms = cx.keyspace.fields_now_ms(cx.now);
-    let mut expired = Vec::new();
-    let change = |hash: &mut Hash, limits: &EncodingLimits| {
-        expired = hash.remove_due(now_ms, LAZY_REMOVALS);
-        change(hash, now_ms, limits)
-    };
-    let result = cx
-        .keyspace
-        .edit_or_create(key, cx.now, cx.effects, change)?;
-    cx.keyspace.note_expired_fields(key, &expired, cx.effects);
-    Ok(result)
+    // A hash whose last field has expired goes with its deadline, as it does for whoever applies the `HDEL`. The second round
+    // creates a new one.
+    loop {
+        let mut expired = Vec::new();
+        let attempt = |hash: &mut Hash, limits: &EncodingLimits| {
+            expired = hash.remove_due(now_ms, LAZY_REMOVALS);
+            if !expired.is_empty() && hash.is_vacant() {
+                return Err(change);
+            }
+            Ok(change(hash, now_ms, limits))
+        };
+        let result = cx
+            .keyspace
+            .edit_or_create(key, cx.now, cx.effects, attempt)?;
+        cx.keyspace.note_expired_fields(key, &expired, cx.effects);
+        match result {
+            Ok(result) => return Ok(result),
+            Err(unused) => change = unused,
+        }
+    }
 }
