@@ -1,8 +1,9 @@
 //! Requests that Redis logs and replicates, and that kevy has no command for, or whose command does not say everything.
 
+use crate::keyspace::Entry;
 use crate::rdb::UnsupportedType;
-use crate::value::EncodingLimits;
 use crate::value::stream::{Entries, Group, Stream, StreamId};
+use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{Effects, Keyspace};
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
@@ -27,6 +28,9 @@ const WRITERS: [(&str, &[&str]); 2] = [
     ),
     ("vectorset", &["VADD", "VREM", "VSETATTR"]),
 ];
+
+/// How long a source normally takes at most to remove an expired field and to propagate that.
+const FIELD_REMOVAL_MS: i64 = 2000;
 
 fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
@@ -117,6 +121,37 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
             read.as_bytes(),
         ]);
     }
+}
+
+/// An `HPERSIST` that has just arrived from a primary, without the fields that had probably expired there, if there are any.
+///
+/// Redis skips such fields but propagates the whole request. The field with the latest deadline was alive, or nothing would have
+/// been propagated. So was probably a field whose deadline is long past: this copy lags, or the source would have removed it. If
+/// such a field had expired after all, its `HDEL` is still to come.
+#[doc(hidden)]
+pub fn without_expired_fields(
+    keyspace: &mut Keyspace,
+    now: Now,
+    args: Args<'_>,
+    effects: &mut Effects,
+) -> Option<RequestBuffer> {
+    let (key, names) = (args.get(1)?, args.skip(4));
+    let Entry::Object(object) = keyspace.held(key)? else {
+        return None;
+    };
+    let hash = Hash::view(object.value())?;
+    let deadline_of = |name: &[u8]| hash.get(name, i64::MIN)?.deadline;
+    let latest = names.iter().filter_map(deadline_of).max()?;
+    let expired = now.unix.0.saturating_sub(FIELD_REMOVAL_MS)..now.unix.0.min(latest);
+    let is_kept = |name: &&[u8]| !deadline_of(name).is_some_and(|at| expired.contains(&at));
+    let kept: Vec<&[u8]> = names.iter().filter(is_kept).collect();
+    if kept.len() == names.len() {
+        return None;
+    }
+    effects.note_ambiguity();
+    let count = kept.len().to_string();
+    let head = args.iter().take(3).chain([count.as_bytes()]);
+    Some(RequestBuffer::from_slices(head.chain(kept)))
 }
 
 fn id_of(text: &str) -> Option<StreamId> {
@@ -226,5 +261,58 @@ impl Nack {
             });
         }
         released
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::value::hash::Field;
+    use kevy_proto::time::UnixMillis;
+
+    /// What is left at 10 s of an `HPERSIST` of fields that are named after their deadlines.
+    fn persisted(deadlines: &[i64]) -> Option<String> {
+        let (mut keyspace, mut effects) = (Keyspace::new(0), Effects::on());
+        let now = Now {
+            unix: UnixMillis(10_000),
+            ..Now::default()
+        };
+        let count = deadlines.len().to_string();
+        let mut request =
+            RequestBuffer::from_slices(["HPERSIST", "h", "FIELDS", &count].map(str::as_bytes));
+        for &at in deadlines {
+            let name = at.to_string();
+            let field = Field {
+                name: name.as_bytes(),
+                value: b"v",
+                deadline: Some(at),
+            };
+            let set = |hash: &mut Hash, limits: &EncodingLimits| hash.set(field, 0, limits);
+            assert_eq!(
+                keyspace.edit_or_create(b"h", now, &mut effects, set),
+                Ok(true)
+            );
+            request.push(name.as_bytes());
+        }
+        let left = without_expired_fields(&mut keyspace, now, request.args(), &mut effects);
+        assert_eq!(effects.take_ambiguity(), left.is_some());
+        let left = left?;
+        let words: Vec<_> = left.args().iter().map(String::from_utf8_lossy).collect();
+        Some(words.join(" "))
+    }
+
+    #[test]
+    fn hpersist_skips_a_field_that_has_just_expired() {
+        let left = persisted(&[9_999, 50_000, 10_000]);
+        assert_eq!(left.as_deref(), Some("HPERSIST h FIELDS 2 50000 10000"));
+        let left = persisted(&[9_990, 9_999]);
+        assert_eq!(left.as_deref(), Some("HPERSIST h FIELDS 1 9999"));
+    }
+
+    #[test]
+    fn hpersist_that_arrives_late_keeps_its_fields() {
+        for deadlines in [&[9_999][..], &[9_999, 7_999], &[7_999, 50_000]] {
+            assert_eq!(persisted(deadlines), None, "{deadlines:?}");
+        }
     }
 }

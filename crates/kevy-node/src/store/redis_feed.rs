@@ -5,12 +5,13 @@ use super::Stores;
 use crate::base::{Env, Mutation};
 use kevy_config::Settings;
 use kevy_engine::keyspace::ExpiryMode;
+use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, is_label, key_of_effect, split_effect};
 use kevy_proto::pacing::Pacer;
-use kevy_proto::resp::Args;
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, Now};
 use kevy_replicate::psync::{Feed, Lags, ReplicaReport, Segment};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -151,9 +152,22 @@ impl Tap {
             self.segment.push_barrier(database, command);
         } else if command.at(0) == b"RESTORE" {
             self.take_restored(effect);
+        } else if command.at(0) == b"HPERSIST" {
+            self.take_persisted(database, command);
         } else if !is_label(command) {
             self.segment.push(database, command);
         }
+    }
+
+    /// A replica of Redis skips the fields of an `HPERSIST` that have expired by its own clock, so one that lags would lose them.
+    /// It does postpone their deadlines.
+    #[cold]
+    fn take_persisted(&mut self, database: u32, command: Args<'_>) {
+        let latest = LATEST_DEADLINE_MS.to_string();
+        let head = [b"HPEXPIREAT", command.at(1), latest.as_bytes()];
+        let postponing = RequestBuffer::from_slices(head.into_iter().chain(command.skip(2).iter()));
+        self.segment.push(database, postponing.args());
+        self.segment.push(database, command);
     }
 
     /// The replica may not know the version of the payload, so it gets the commands that build the value.

@@ -323,7 +323,11 @@ impl Shard {
         self.metrics.stats().count_call(found.index);
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
-        self.run_command(command, args, RespVersion::V2, &mut reply);
+        let shortened = (command.name == "hpersist")
+            .then(|| self.edit_key(args, newer::without_expired_fields))
+            .flatten();
+        let applied = shortened.as_ref().map_or(args, RequestBuffer::args);
+        self.run_command(command, applied, RespVersion::V2, &mut reply);
         if self.stores.effects().take_ambiguity()
             && let Some(replication) = &mut self.replication
             && let count = replication.count_ambiguous_command()
