@@ -1,6 +1,6 @@
 //! Servers with data form a group.
 
-use super::{await_field, await_status, await_value, run_on, stop};
+use super::{await_field, await_status, await_value, files, run_on, stop};
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use kevy_proto::replication::Epoch;
 use kevy_tests::members::Members;
@@ -66,19 +66,22 @@ fn a_primary_and_its_replica_need_no_operator() {
     (0..3).for_each(|index| await_value(&members, index, "key", "new"));
 }
 
-#[test]
-fn empty_members_wait_for_a_first_primary_that_has_failed_before_they_synced() {
-    let (mut members, mut server) = (Members::new(3, 2, ""), Spec::threads(2).durable().start());
-    assert_eq!(server.connect().run("SET key precious"), Reply::ok());
-    turn_into_member(&mut server, &members, 2);
+/// Lets a member remember that the group has elected its first primary.
+fn join_first_epoch(members: &Members, index: usize) {
     let ballot = Ballot {
         epoch: Epoch(1),
         vote: Vote::None,
         hollow: false,
     };
-    for index in 0..3 {
-        fs::write(members.directory(index).join(BALLOT_FILE), ballot.encode()).expect("a file");
-    }
+    fs::write(members.directory(index).join(BALLOT_FILE), ballot.encode()).expect("a file");
+}
+
+#[test]
+fn empty_members_wait_for_a_first_primary_that_has_failed_before_they_synced() {
+    let (mut members, mut server) = (Members::new(3, 2, ""), Spec::threads(2).durable().start());
+    assert_eq!(server.connect().run("SET key precious"), Reply::ok());
+    turn_into_member(&mut server, &members, 2);
+    (0..3).for_each(|index| join_first_epoch(&members, index));
     members.start_again(0);
     members.start_again(1);
     for name in ["a", "b"] {
@@ -87,4 +90,18 @@ fn empty_members_wait_for_a_first_primary_that_has_failed_before_they_synced() {
     }
     members.start_again(2);
     (0..3).for_each(|index| await_value(&members, index, "key", "precious"));
+}
+
+#[test]
+fn empty_members_elect_a_primary_when_the_first_returns_with_other_data() {
+    let (members, mut server) = (Members::new(3, 2, ""), Spec::threads(2).durable().start());
+    assert_eq!(server.connect().run("SET other data"), Reply::ok());
+    turn_into_member(&mut server, &members, 2);
+    (0..2).for_each(|index| join_first_epoch(&members, index));
+    let members = members.start_all();
+    members.write(members.primary(), "SET key new");
+    (0..3).for_each(|index| await_value(&members, index, "key", "new"));
+    assert_eq!(members.connect(2).run("GET other"), Reply::Null);
+    let is_kept = || (files(&members, 2, "kevy.replaced.").len() == 1).then_some(());
+    assert!(poll(is_kept).is_some(), "{}", members.words(2));
 }

@@ -3,7 +3,9 @@
 use super::Election;
 use crate::peer::Answer;
 use crate::{Mutation, Role};
-use kevy_proto::election::{Accept, Envelope, Handover, Heartbeat, Message, NodeId, Offer, Refuse};
+use kevy_proto::election::{
+    Accept, Envelope, Handover, Heartbeat, Message, NodeId, Offer, Positions, Refuse,
+};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -75,8 +77,20 @@ impl Election {
             resigned: self.announced(),
             free: self.is_free(now),
             blank: self.ballot.is_none(),
-            positions: self.counted_positions().clone(),
+            positions: self.announced_positions(),
             stream_port: self.config.0.stream_port,
+        }
+    }
+
+    /// A member that needs a resync cannot be elected, and data to which no primary has written is not the group's. With both it
+    /// announces nothing, or members that are still empty would wait for it for ever.
+    fn announced_positions(&self) -> Positions {
+        let positions = self.counted_positions();
+        let is_foreign = || positions.shards().iter().all(|of| of.epoch == Epoch(0));
+        if self.is_hollow() && self.epoch() > Epoch(0) && is_foreign() {
+            Positions::empty(self.config.0.shards)
+        } else {
+            positions.clone()
         }
     }
 

@@ -1,6 +1,7 @@
 //! Who votes for whom, and what is remembered of it.
 
 use super::table::Table;
+use crate::cluster::site::Entry;
 use crate::cluster::{config, id};
 use kevy_elect::{Effect, Election, Memory, Role};
 use kevy_proto::election::{
@@ -145,6 +146,30 @@ fn a_lost_copy_does_not_vote_before_it_is_whole() {
     table.pass(12_000);
     assert!(table.primary().is_some());
     assert!(!table.ballot(1).hollow);
+}
+
+#[test]
+fn empty_members_wait_for_a_lost_copy_only_if_a_primary_has_written_to_it() {
+    for (epoch, waits) in [(Epoch(0), false), (Epoch(1), true)] {
+        let mut table = Table::new(3, 1);
+        table.stalled.extend([(1, 0), (2, 0)]);
+        table.until(8_000, |table| table.primary() == Some(0));
+        // The owners of empty members keep them from standing.
+        for site in &mut table.cluster.sites[1..] {
+            let election = site.election.as_mut().expect("it is up");
+            election.hold_bootstrap(true, site.now);
+        }
+        table.cluster.crash(0);
+        table.cluster.wipe(0, &table.options);
+        let shard = &mut table.cluster.sites[0].shards[0];
+        shard.branch = epoch;
+        shard.entries.push(Entry { epoch, value: 0 });
+        table.cluster.start(0, &table.options);
+        table.until(8_000, |table| table.election(0).ballot().is_some());
+        table.pass(1_000);
+        assert!(table.ballot(0).hollow);
+        assert_eq!(table.election(2).may_lack_first_entries(), waits);
+    }
 }
 
 #[test]
