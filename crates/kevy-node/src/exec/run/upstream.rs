@@ -10,11 +10,12 @@ use crate::shard::Shard;
 use crate::store::Dependencies;
 use bytes::BytesMut;
 use kevy_engine::commands::copy_database;
-use kevy_engine::keyspace::{Expiry, ExpiryMode};
+use kevy_engine::keyspace::{Entry, Expiry, ExpiryMode};
 use kevy_engine::number::integer;
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::newer;
+use kevy_engine::value::{Collection, Stream};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
@@ -34,6 +35,8 @@ pub(in crate::exec) struct Applier {
     /// The stream's `SELECT`. It outlasts a partial resync.
     database: u32,
     snapshot: Option<Box<Snapshot>>,
+    /// The primary lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added, but propagates it as it was given.
+    limits_entries_read: bool,
 }
 
 #[derive(Debug)]
@@ -167,6 +170,10 @@ impl Shard {
                     self.exec.upstream.database = self.database_of(number as u64)?;
                 }
             }
+            Item::Aux { name, value } if *name == *b"redis-ver" => {
+                let major = value.split(|byte| *byte == b'.').next().unwrap_or_default();
+                self.exec.upstream.limits_entries_read = matches!(integer(major), Ok(8..));
+            }
             Item::Function(code) => {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
                 self.apply_requests(&[load])?;
@@ -289,11 +296,32 @@ impl Shard {
                 if newer::is_delivery(args) {
                     self.edit_key(args, newer::count_delivery);
                 }
-                let plain = newer::without_producer(args);
+                let plain =
+                    newer::without_producer(args).or_else(|| self.with_entries_read_limited(args));
                 self.run_of_primary(*found, plain.as_ref().map_or(args, RequestBuffer::args))?;
             }
         }
         Ok(())
+    }
+
+    /// An `XGROUP CREATE` or `SETID` with the `ENTRIESREAD` that the primary has made of it.
+    fn with_entries_read_limited(&mut self, args: Args<'_>) -> Option<RequestBuffer> {
+        if !self.exec.upstream.limits_entries_read || !args.at(0).eq_ignore_ascii_case(b"XGROUP") {
+            return None;
+        }
+        let is_option = |at: &usize| args.at(*at).eq_ignore_ascii_case(b"ENTRIESREAD");
+        let value_at = (5..args.len()).rfind(is_option)? + 1;
+        let read = integer(args.get(value_at)?).ok()?;
+        let store = self.stores.get(self.env.map().owner_of_key(args.at(2)));
+        let added = match store.database(self.exec.upstream.database).held(args.at(2)) {
+            Some(Entry::Object(object)) => Stream::view(object.value())?.entries().added(),
+            Some(Entry::String(_)) | None => 0,
+        };
+        let limited = read.min(added).to_string();
+        let head = args.iter().take(value_at).chain([limited.as_bytes()]);
+        Some(RequestBuffer::from_slices(
+            head.chain(args.iter().skip(value_at + 1)),
+        ))
     }
 
     /// Changes the key at argument 1 without a command.
