@@ -13,6 +13,7 @@ mod canonical;
 pub mod compare;
 mod generator;
 mod generic;
+mod lapses;
 mod large;
 mod pair;
 mod sentence;
@@ -27,6 +28,7 @@ mod version;
 mod words;
 
 pub use generator::{Generator, Grammar};
+pub use lapses::LONGEST_LAPSE_MS;
 pub use pair::{Difference, Pair};
 pub use shrink::{report, shrink};
 

@@ -8,7 +8,7 @@ use super::syntax::{self, Syntax};
 use super::values::{in_some_case, spoiler, word};
 use super::version::Version;
 use super::words::key;
-use super::{administration, generic, large, skipped, strings, words};
+use super::{administration, generic, lapses, large, skipped, strings, words};
 use crate::connection::{Args, Connection};
 
 /// How often a command comes in relation to the others, and what makes it.
@@ -131,6 +131,31 @@ impl<'a> Generator<'a> {
         generator
     }
 
+    /// A sequence of about `count` commands amid which keys expire, and fields too if the server `has_field_deadlines`. Hashes and
+    /// streams, whose state has most to it, get one third of the seeds each.
+    pub fn with_lapses(
+        grammar: &'a Grammar,
+        seed: u64,
+        count: usize,
+        has_field_deadlines: bool,
+    ) -> Vec<Args> {
+        let mut generator = Self::new(grammar, seed);
+        if let Some(family) = ["hash", "stream"].get(seed as usize % 3) {
+            generator.subject = Subject::Data;
+            generator.data = grammar.of(&[family]);
+            generator.by_hand_one_in = 12;
+            generator.favour_filling();
+        }
+        let mut commands = Vec::new();
+        for command in generator.sequence(count) {
+            commands.push(command);
+            if generator.rng.u8(..3) == 0 {
+                commands.push(lapses::step(&mut generator.rng, has_field_deadlines));
+            }
+        }
+        commands
+    }
+
     /// Most sequences keep to one or two families, so that each key sees much. What fills a key comes more often.
     fn choose_families(&mut self) {
         if self.rng.u8(..4) > 0 {
@@ -138,6 +163,10 @@ impl<'a> Generator<'a> {
             self.data.retain(|row| chosen.contains(&row.group.as_str()));
             self.by_hand_one_in = 12;
         }
+        self.favour_filling();
+    }
+
+    fn favour_filling(&mut self) {
         let filling = |row: &&&Syntax| FILLING.contains(&row.full_name().as_str());
         let more: Vec<_> = self.data.iter().filter(filling).copied().collect();
         for _ in 1..FILLING_TIMES {

@@ -8,7 +8,7 @@ use kevy_tests::server::Spec;
 
 const IMPORT_EVERY: u64 = 20;
 
-fn seeds() -> std::ops::Range<u64> {
+pub(super) fn seeds() -> std::ops::Range<u64> {
     let first = setting("KEVY_ORACLE_SEED", 0);
     first..first + setting("KEVY_MOVE_SEQUENCES", 60)
 }
