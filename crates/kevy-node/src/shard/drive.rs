@@ -23,6 +23,8 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
+/// After a read of so many bytes the shard asks for the spread again, since a turn of deep pipelines can take long.
+const LONG_READ_BYTES: usize = 4096;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
 
@@ -332,6 +334,9 @@ impl Driver {
                     }
                     if shard.has_large_output(slot) {
                         send(shard, host, slot);
+                    }
+                    if count >= LONG_READ_BYTES {
+                        self.balance(shard, host);
                     }
                     if count < self.buffer.len() {
                         return;

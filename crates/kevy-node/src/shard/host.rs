@@ -153,7 +153,7 @@ pub trait Transport {
         self.close(slot);
     }
 
-    /// Takes the shard's load after each turn, and appends the connections that are to move to another shard. Returns the spread if
+    /// Takes the shard's load after each turn and within long ones, and appends the connections that are to move to another shard. Returns the spread if
     /// it has changed.
     #[doc(hidden)]
     fn balance(&mut self, _load: Load, _leaving: &mut Vec<Slot>) -> Option<Spread> {

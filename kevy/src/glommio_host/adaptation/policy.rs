@@ -29,6 +29,8 @@ const SHORT_WINDOW: Duration = Duration::from_millis(35);
 const TRIAL: Duration = Duration::from_millis(150);
 /// An increase that leaves less than this part of the throughput is undone.
 const TOLERATED_RATE: f64 = 0.9;
+/// After this time it shows whether undoing an increase has brought the throughput back.
+const RETRIAL: Duration = Duration::from_millis(75);
 /// The window by which shards are given up.
 const LONG_WINDOW: Duration = Duration::from_millis(250);
 /// Connections are transferred from a saturated shard to one whose load is lower by this much.
@@ -125,6 +127,8 @@ pub(super) struct Policy {
     /// The samples since the last change, oldest first, as far back as [`LONG_WINDOW`].
     samples: VecDeque<Sample>,
     change: Option<Change>,
+    /// The throughput with an increase that was just undone.
+    undone_rate: Option<f64>,
     spreading: Backoff,
     gathering: Backoff,
     next_transfer: Duration,
@@ -140,6 +144,7 @@ impl Policy {
             reason: Reason::LightLoad,
             samples: VecDeque::new(),
             change: None,
+            undone_rate: None,
             spreading: Backoff::default(),
             gathering: Backoff::default(),
             next_transfer: Duration::ZERO,
@@ -172,11 +177,18 @@ impl Policy {
         if self.active == 1 && whole.client_load < WATCHED {
             // The load to which earlier mistakes applied has ended.
             (self.reason, self.spreading) = (Reason::LightLoad, Backoff::default());
+            self.undone_rate = None;
             self.samples.clear();
             return Vec::new();
         }
         if whole.length >= TRIAL && self.undo_slower_increase(&whole, now) {
             return Vec::new();
+        }
+        // If fewer shards are no faster now, it was the load that changed, as when values grow.
+        if let Some(undone) = self.undone_rate.take_if(|_| whole.length >= RETRIAL)
+            && whole.commands_per_second < undone
+        {
+            self.spreading.until = now;
         }
         if let Some(saturated) = self.saturated_window()
             && self.spread(&saturated, now)
@@ -275,6 +287,7 @@ impl Policy {
             self.change_to(from, Reason::NoGain, now, None);
             // Going back to more shards would be no mistake of gathering.
             self.change = None;
+            self.undone_rate = Some(window.commands_per_second);
         }
         is_slower
     }

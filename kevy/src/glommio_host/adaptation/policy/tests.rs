@@ -12,6 +12,8 @@ struct Workload {
     others: (f64, f64),
     /// The throughput for the same work with more than one active shard.
     efficiency: f64,
+    /// From this time on every command costs four times as much.
+    dearer_from: Duration,
 }
 
 const IDLE: Workload = steady(0.0, 0.0);
@@ -21,6 +23,7 @@ const fn steady(demand: f64, others: f64) -> Workload {
         demand,
         others: (others, others),
         efficiency: 1.0,
+        dearer_from: Duration::MAX,
     }
 }
 
@@ -81,6 +84,12 @@ impl Machine {
             1 => (load.others.0, 1.0),
             _ => (load.others.1, load.efficiency),
         };
+        let efficiency = efficiency
+            / if self.sample.at < load.dearer_from {
+                1.0
+            } else {
+                4.0
+            };
         for (shard, share) in self.sample.shards.iter_mut().zip(&self.shares) {
             let busy = (load.demand * share).min(1.0);
             shard.busy += STEP.mul_f64(busy);
@@ -162,6 +171,19 @@ fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
     assert_eq!(
         (machine.policy.active(), machine.policy.reason()),
         (1, Reason::NoGain)
+    );
+}
+
+#[test]
+fn an_increase_that_only_seemed_slower_is_made_again_at_once() {
+    let dearer = Workload {
+        dearer_from: 3 * STEP,
+        ..steady(3.0, 0.2)
+    };
+    let changes = Machine::new(2).run(dearer, 10);
+    assert!(
+        matches!(changes[..], [(60, 2), (_, 1), (..=400, 2)]),
+        "{changes:?}"
     );
 }
 
