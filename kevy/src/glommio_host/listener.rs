@@ -16,8 +16,6 @@ pub(crate) struct Listener {
     socket: Arc<OwnedFd>,
     door: Door,
     address: ListenAddress,
-    /// Set if shard 0 accepts from it while this shard is inactive.
-    shared_by: Option<usize>,
 }
 
 /// Where a [`Listener`] listens.
@@ -38,17 +36,12 @@ impl std::fmt::Display for ListenAddress {
     }
 }
 
-/// Gives shard 0 the other shards' listeners of the main port too. The kernel spreads connections over all of them, and would wake
-/// an inactive shard for each of its own.
+/// Gives shard 0 the other shards' listeners of the main port too, so that an inactive shard can stop watching its own. The kernel
+/// spreads connections over all of them. Shard 0 always watches them, because it may be in a long command when that happens.
 pub(crate) fn share_with_first(by_shard: &mut [Vec<Listener>]) {
-    let Some((first, others)) = by_shard.split_first_mut() else {
-        return;
-    };
-    for (shard, listeners) in (1..).zip(others) {
-        for listener in listeners.iter_mut().filter(|of| of.door == Door::Main) {
-            listener.shared_by = Some(shard);
-            first.push(listener.clone());
-        }
+    if let Some((first, others)) = by_shard.split_first_mut() {
+        let main = others.iter().flatten().filter(|of| of.door == Door::Main);
+        first.extend(main.cloned());
     }
 }
 
@@ -72,13 +65,7 @@ impl Listener {
             socket: Arc::new(socket),
             door,
             address,
-            shared_by: None,
         }
-    }
-
-    /// The shard whose listener this is, if shard 0 has it too.
-    pub(super) fn shared_by(&self) -> Option<usize> {
-        self.shared_by
     }
 
     /// Which door this is.

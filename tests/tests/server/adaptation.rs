@@ -71,6 +71,20 @@ fn a_blocked_client_moves_once_it_is_served_and_a_shard_port_keeps_its_client() 
     );
 }
 
+#[test]
+fn new_clients_reach_a_server_whose_only_active_shard_runs_an_endless_script() {
+    let server = Spec::threads(8).start();
+    let mut slow = server.connect();
+    slow.run("CONFIG SET busy-reply-threshold 10");
+    slow.send(&request(&["EVAL", "while true do end", "0"]))
+        .unwrap();
+    poll(|| matches!(server.connect().run("PING"), Reply::Error(_)).then_some(())).unwrap();
+    for _ in 0..40 {
+        assert!(server.connect().run("PING").error().starts_with("BUSY "));
+    }
+    assert_eq!(server.connect().run("SCRIPT KILL"), Reply::ok());
+}
+
 const CLIENTS: usize = 4;
 const ROUNDS: usize = 500;
 

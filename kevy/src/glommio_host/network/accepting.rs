@@ -18,12 +18,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 impl Network {
     /// Gives the poller the listeners that this shard accepts from now. It reports the connections that already wait at a new one.
     pub(super) fn watch_listeners(&mut self) -> io::Result<()> {
+        let is_inactive = self.is_inactive();
         let all = self.listeners.iter().zip(&mut self.is_watched);
         for (index, (listener, is_watched)) in all.enumerate() {
-            let is_ours = match listener.shared_by().zip(self.balancer.as_ref()) {
-                Some((owner, balancer)) => balancer.is_target(owner) == (owner == balancer.own()),
-                None => true,
-            };
+            let is_ours = listener.door() != Door::Main || !is_inactive;
             let source = &mut SourceFd(&listener.socket().as_raw_fd());
             if is_ours && !*is_watched {
                 let token = Token(FIRST_LISTENER + index);

@@ -85,14 +85,17 @@ impl Network {
         self.take_role(evens_out);
     }
 
+    pub(super) fn is_inactive(&self) -> bool {
+        (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()))
+    }
+
     /// Does what follows from this shard being active or not.
     #[cold]
     fn take_role(&mut self, evens_out: bool) {
         if let Err(error) = self.watch_listeners() {
             tracing::warn!("Registering a listener: {error}; trying again");
         }
-        let is_inactive = (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()));
-        if evens_out || is_inactive {
+        if evens_out || self.is_inactive() {
             for slot in self.movable().map(|(slot, _)| slot).collect::<Vec<_>>() {
                 self.ask_to_move(slot, Destination::Emptiest);
             }
