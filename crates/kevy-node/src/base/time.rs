@@ -130,6 +130,11 @@ impl Env {
         std::mem::replace(&mut self.time.last_unix, now.unix)
     }
 
+    /// Whether the last reading of the clocks has ended a stall.
+    pub(crate) fn has_just_stalled(&self) -> bool {
+        self.time.stall.0 == self.now.monotonic
+    }
+
     /// `min_replicas_max_lag_ms`, plus a recent stall: a slow command here is no lag of the replicas.
     pub(crate) fn max_lag(&self) -> Duration {
         let lag = Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms);

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// How long requests wait for one change of writer.
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
+/// How long a write waits at most for a lease to be renewed after a slow command.
+const RENEWAL_LIMIT: Duration = Duration::from_millis(500);
 /// How long the source of a move passes requests on. By then the others have heard of the move, or take it for down.
 const PASS_ON_FOR: Duration = Duration::from_secs(5);
 
@@ -21,6 +23,8 @@ pub(super) struct Waits {
     latest: Change,
     /// The keys under no scope were handed over, and clients are about to be disconnected.
     awaits_disconnect: bool,
+    /// Until then a write waits for a lease that has run out during a slow command.
+    renewal_until: Instant,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -35,6 +39,7 @@ impl Waits {
             scopes: vec![Change::default(); scopes],
             latest: Change::default(),
             awaits_disconnect: false,
+            renewal_until: Instant::default(),
         }
     }
 }
@@ -70,7 +75,13 @@ impl Scoping {
 
     #[inline]
     pub(crate) fn has_waits(&self, now: Instant) -> bool {
-        now < self.waits.latest.waits_until
+        now < self.waits.latest.waits_until.max(self.waits.renewal_until)
+    }
+
+    /// A slow command has ended within this turn. Keep-alives have renewed the promises meanwhile, but a shard cannot extend a lease
+    /// from before the last change of terms by itself. It has to wait for shard 0's next view.
+    pub(crate) fn await_renewal(&mut self, now: Instant) {
+        self.waits.renewal_until = now + RENEWAL_LIMIT;
     }
 
     #[inline]
@@ -102,6 +113,9 @@ impl Scoping {
             } else {
                 view.answer_read(*scope)
             };
+            if answer == Answer::Fenced {
+                return now < self.waits.renewal_until && view.posture(*scope) == Posture::Open;
+            }
             now < self.waits.scopes[scope.index()].waits_until
                 && match answer {
                     Answer::Quiesced(_) => is_forwarding || is_unscoped,

@@ -99,7 +99,14 @@ impl Shard {
     fn read_time(&mut self) {
         if let Some(now) = self.env.read_clocks() {
             self.env.align_clocks();
+            let before = self.env.now().monotonic;
             self.set_time(now);
+            if let Some(scoping) = &mut self.scopes
+                && now.monotonic > before
+                && self.env.has_just_stalled()
+            {
+                scoping.await_renewal(now.monotonic);
+            }
         }
     }
 
