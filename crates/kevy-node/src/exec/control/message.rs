@@ -146,7 +146,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether the receiver may look at all of its sessions for this message, or change what they may do.
+    /// Whether the receiver may look at all of its sessions for this message, or change what they may do or hear.
     #[inline]
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -156,7 +156,8 @@ impl Message {
         match self {
             // Some clients send `WAIT` after every write, which would leave no moment for a move.
             Self::Ask(_, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) => false,
-            Self::Ask(..) => true,
+            // A session that had moved could overtake its own `Listen` or `StopListening`.
+            Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
                 control.0,
                 ControlMessage::DisconnectClients | ControlMessage::HoldWrites
