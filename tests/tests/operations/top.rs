@@ -24,7 +24,7 @@ fn it_follows_a_failover_away_from_the_server_that_it_began_with() {
     await_row(old, "connection refused");
     let new = members.primary_but(old);
     await_row(new, " primary ");
-    let shards = format!("Shards of {}\nSHARD", Members::name(new));
+    let shards = format!("Shards of {}: 1 active, ", Members::name(new));
     let found = process::poll(|| top.stdout().contains(&shards).then_some(()));
     assert!(found.is_some(), "{}", top.words());
 }
