@@ -274,6 +274,8 @@ mod tests {
             ("dbfilename", "a b.rdb"),
             ("metrics-listen", "[::1]:9121"),
             ("bind", "127.0.0.1 -::1"),
+            ("adaptive-shards", "no"),
+            ("pin-shards", "no"),
         ];
         for text in [
             "hz 5\n",
