@@ -2,6 +2,9 @@
 //!
 //! A shape is one row of [`Shape`]: its request for a key and the reply to it. Keys are 16 bytes.
 
+pub(crate) mod churn;
+pub(crate) mod matrix;
+
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -21,6 +24,29 @@ use crate::workload::{digits, key};
 const VALUE_BYTES: usize = 64;
 /// Elements of a small collection.
 const ELEMENTS: u64 = 10;
+
+/// The further options of `--memory`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct MemoryOptions {
+    /// With --memory: every type with 1 to 5,000 elements of 8 to 800 bytes, in place of --shapes
+    #[arg(long, requires = "memory", conflicts_with_all = ["shapes", "memory_keys"])]
+    pub(crate) matrix: bool,
+    /// The types of --matrix [default: all]
+    #[arg(long, value_delimiter = ',', requires = "matrix")]
+    kinds: Vec<matrix::Kind>,
+    /// About how much data each cell of --matrix has, in MiB
+    #[arg(long, default_value = "32", value_name = "MIB", requires = "matrix", value_parser = clap::value_parser!(u32).range(1..))]
+    matrix_mib: u32,
+    /// Exit 1 when the geometric mean of kevy's ratios in --matrix is above this
+    #[arg(long, value_name = "RATIO", requires = "matrix")]
+    pub(crate) max_mean_ratio: Option<f64>,
+    /// With --memory: where resident memory settles under maxmemory after keys have come and gone; --max-memory-ratio is to maxmemory
+    #[arg(long, requires = "memory", conflicts_with_all = ["shapes", "memory_keys", "matrix"])]
+    pub(crate) churn: bool,
+    /// The maxmemory of --churn, in MiB
+    #[arg(long, default_value = "100", value_name = "MIB", requires = "churn", value_parser = clap::value_parser!(u32).range(1..))]
+    churn_mib: u32,
+}
 
 /// What each key holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize)]

@@ -17,7 +17,7 @@ use crate::hit_rate::HitRateOptions;
 use crate::large_values::LargeValueOptions;
 use crate::launch::{KevyArgs, Launch, Target};
 use crate::measure::{CountAt, Generator, Setup};
-use crate::memory::Shape;
+use crate::memory::{MemoryOptions, Shape};
 use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
 use crate::plan::Accept;
@@ -205,6 +205,8 @@ pub(crate) struct CommandLine {
     pub(crate) expiry: ExpiryOptions,
     #[command(flatten)]
     pub(crate) eviction: EvictionOptions,
+    #[command(flatten)]
+    pub(crate) memory: MemoryOptions,
     #[command(flatten)]
     pub(crate) hit_rate: HitRateOptions,
     #[command(flatten)]

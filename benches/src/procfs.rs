@@ -36,11 +36,20 @@ pub(crate) fn cpu_nanos(pid: u32) -> Result<u64, Error> {
 /// # Errors
 /// [`Error::Io`] when the process is gone or the file is not understood.
 pub fn resident_bytes(pid: u32) -> Result<u64, Error> {
+    statm_bytes(pid, 1)
+}
+
+/// As [`resident_bytes`], without the pages of files, such as the program's code.
+pub(crate) fn anonymous_bytes(pid: u32) -> Result<u64, Error> {
+    Ok(resident_bytes(pid)?.saturating_sub(statm_bytes(pid, 2)?))
+}
+
+fn statm_bytes(pid: u32, field: usize) -> Result<u64, Error> {
     let path = format!("/proc/{pid}/statm");
     let text = fs::read_to_string(&path).doing(|| path.clone())?;
     let pages: u64 = text
         .split_ascii_whitespace()
-        .nth(1)
+        .nth(field)
         .and_then(|field| field.parse().ok())
         .ok_or_else(|| Error::Reply(format!("{path}: {text:?}")))?;
     Ok(pages * page_size() as u64)

@@ -14,6 +14,7 @@ use crate::handover::{self, HandoverOptions};
 use crate::hit_rate::{self, HitRateOptions};
 use crate::large_values::{self, LargeValueOptions};
 use crate::measure::{Sample, Setup, measure};
+use crate::memory::{MemoryOptions, churn, matrix};
 use crate::newcomer::{self, NewcomerOptions};
 use crate::options::{CommandLine, Options};
 use crate::plan::{Plan, PlannedCell};
@@ -29,6 +30,12 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.eviction.is_on {
         return run_eviction(&line.options, &line.eviction);
+    }
+    if line.memory.matrix {
+        return run_matrix(&line.options, &line.memory);
+    }
+    if line.memory.churn {
+        return run_churn(&line.options, &line.memory);
     }
     if line.hit_rate.is_on {
         return run_hit_rate(&line.options, &line.hit_rate);
@@ -237,6 +244,26 @@ fn run_memory(options: &Options, plan: &Plan, setup: &Setup) -> Result<Vec<Strin
     println!("{}", memory::table(&results));
     write_json(options.json.as_deref(), &results)?;
     Ok(memory::findings(&results, options.max_memory_ratio))
+}
+
+fn run_matrix(options: &Options, memory: &MemoryOptions) -> Result<Vec<String>, Error> {
+    let (plan, _) = prepare(options)?;
+    let results = matrix::measure(&plan.cells[0].targets, &plan.baseline, memory)?;
+    println!("{}", matrix::table(&results));
+    write_json(options.json.as_deref(), &results)?;
+    Ok(matrix::findings(
+        &results,
+        options.max_memory_ratio,
+        memory.max_mean_ratio,
+    ))
+}
+
+fn run_churn(options: &Options, memory: &MemoryOptions) -> Result<Vec<String>, Error> {
+    let (plan, _) = prepare(options)?;
+    let results = churn::measure(&plan.cells[0].targets, memory)?;
+    println!("{}", churn::table(&results));
+    write_json(options.json.as_deref(), &results)?;
+    Ok(churn::findings(&results, options.max_memory_ratio))
 }
 
 fn run_instructions(options: &Options) -> Result<Vec<String>, Error> {

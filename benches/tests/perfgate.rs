@@ -189,6 +189,28 @@ fn eviction_reports_memory_and_keys_with_and_without_the_log() {
 }
 
 #[test]
+fn the_matrix_has_a_row_for_each_cell_and_one_for_the_mean() {
+    let output = perfgate(&[
+        "--no-kevy",
+        "--memory",
+        "--matrix",
+        "--kinds",
+        "string",
+        "--matrix-mib",
+        "2",
+    ]);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let table = text(&output.stdout);
+    let rows = &cells(&table)[1..];
+    assert_eq!(
+        (rows.len(), rows[5][0], rows[6][2]),
+        (7, "string:1x800+ttl", "1.00"),
+        "{table}"
+    );
+    assert!(rows[5][1].parse::<u32>().unwrap() > 400, "{table}");
+}
+
+#[test]
 fn hit_rate_counts_the_misses_of_a_file_and_plots_them() {
     let directory = tempfile::tempdir().unwrap();
     let [trace, plot] = ["trace", "plot.svg"].map(|name| directory.path().join(name));
