@@ -42,14 +42,37 @@ impl<'a> Context<'a> {
     ///
     /// # Errors
     /// The error that was written: for statistics.
+    #[expect(
+        clippy::inline_always,
+        reason = "the call costs more than the usual path"
+    )]
+    #[inline(always)]
     pub fn run(&mut self, command: &crate::Command, args: Args<'_>) -> Result<(), ErrorReply> {
         let mark = self.reply.mark();
         self.effects.set_database(self.keyspace.database());
-        let result = (command.run)(self, args);
+        let result = if self.keyspace.is_lrm() {
+            self.run_under_lrm(command, args)
+        } else {
+            (command.run)(self, args)
+        };
         if let Err(error) = &result {
             self.reply.truncate(mark);
             self.reply.error(error);
         }
+        result
+    }
+
+    #[inline(never)]
+    fn run_under_lrm(
+        &mut self,
+        command: &crate::Command,
+        args: Args<'_>,
+    ) -> Result<(), ErrorReply> {
+        self.keyspace.settle_writes(None);
+        let changes = self.effects.changes();
+        let result = (command.run)(self, args);
+        let has_changed = self.effects.changes() != changes;
+        self.keyspace.settle_writes(has_changed.then_some(self.now));
         result
     }
 }

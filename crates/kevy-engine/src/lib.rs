@@ -15,7 +15,9 @@
 extern crate alloc;
 
 pub mod commands;
+mod compat;
 mod context;
+mod deadline_index;
 pub mod digest;
 pub mod double;
 mod effects;
@@ -23,14 +25,17 @@ mod events;
 #[doc(hidden)]
 pub mod executor;
 pub mod glob;
+mod heap;
 pub mod hyperloglog;
 pub mod keyspace;
 pub mod long_double;
+mod mover;
 pub mod number;
 mod raw;
 pub mod rdb;
 pub mod redis_aof;
 mod segmented;
+mod sorted_map;
 pub mod value;
 mod varint;
 mod wait;

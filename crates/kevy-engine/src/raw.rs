@@ -2,12 +2,15 @@
 
 #![expect(unsafe_code, reason = "safe Rust has neither")]
 
+mod compact;
 mod thin;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+pub(crate) use compact::CompactBytes;
 use core::fmt;
 use core::marker::PhantomData;
+use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 pub(crate) use thin::{ShortBytes, Thin};
 
@@ -137,6 +140,29 @@ impl<T: fmt::Debug> fmt::Debug for TaggedBox<T> {
     }
 }
 
+/// Moves the content of a box to a new allocation. Returns the old one.
+#[expect(
+    clippy::unnecessary_box_returns,
+    reason = "the allocation is the result"
+)]
+pub(crate) fn reallocate<T>(boxed: &mut Box<T>) -> Box<MaybeUninit<T>> {
+    let mut new = Box::<T>::new_uninit();
+    // SAFETY: the value is moved bit by bit, and the old box gives it up by becoming uninitialised. Nothing can panic in between.
+    unsafe {
+        new.as_mut_ptr()
+            .copy_from_nonoverlapping(&raw const **boxed, 1);
+        let old = core::mem::replace(boxed, new.assume_init());
+        Box::from_raw(Box::into_raw(old).cast())
+    }
+}
+
+/// An empty slice that has the address of `place`.
+#[inline]
+pub(crate) fn address_of<T: ?Sized>(place: &T) -> &[u8] {
+    // SAFETY: an empty slice of bytes needs only an address that is not null.
+    unsafe { core::slice::from_raw_parts(core::ptr::from_ref(place).cast(), 0) }
+}
+
 /// Begins to load the cache line at which `place` starts. Unlike a read, it holds up no later instruction.
 #[inline]
 pub fn prefetch<T>(place: &T) {
@@ -173,6 +199,16 @@ mod tests {
             drop(first);
             assert_eq!((second.get(), second.tag()), (Content::Bytes(bytes), 7));
         }
+    }
+
+    #[test]
+    fn a_reallocated_value_is_dropped_once() {
+        let value = Arc::new(5);
+        let mut boxed = Box::new(Arc::clone(&value));
+        let old = reallocate(&mut boxed);
+        assert_ne!(address_of(&*old).as_ptr(), address_of(&*boxed).as_ptr());
+        drop(old);
+        assert_eq!((**boxed, Arc::strong_count(&value)), (5, 2));
     }
 
     #[test]

@@ -14,6 +14,9 @@ mod sampling;
 mod scan;
 mod segment;
 
+use crate::heap::shrink;
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec;
@@ -21,6 +24,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use foldhash::quality::FixedState;
 use kevy_proto::rng::Rng;
+pub(crate) use segment::Fingerprint;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
 
 /// A full segment with more entries than this splits; with fewer (many removals left marks) its index is rebuilt.
@@ -83,6 +87,13 @@ impl Keyed for Box<[u8]> {
     }
 }
 
+impl<const N: usize> Keyed for CompactBytes<N> {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        self
+    }
+}
+
 /// All entries, by hash. Several entries may have the same hash; the caller keeps keys unique.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentedTable<E> {
@@ -92,9 +103,7 @@ pub(crate) struct SegmentedTable<E> {
     /// Invariant: `2^depth` numbers of segments.
     directory: Vec<u32>,
     segments: Vec<Segment<E>>,
-    /// Numbers of segments that merges left unused.
-    unused: Vec<u32>,
-    /// Invariant: how many used segments there are of each depth up to the directory's.
+    /// Invariant: how many segments there are of each depth up to the directory's.
     of_depth: Vec<u32>,
     len: usize,
     /// Entries moved by splits, merges and rebuilds since the start.
@@ -109,8 +118,7 @@ impl<E: Keyed> SegmentedTable<E> {
             hasher: FixedState::with_seed(seed),
             depth: 1,
             directory: vec![0, 0],
-            segments: vec![Segment::new(0)],
-            unused: Vec::new(),
+            segments: vec![Segment::new()],
             of_depth: vec![1, 0],
             len: 0,
             #[cfg(test)]
@@ -142,6 +150,19 @@ impl<E: Keyed> SegmentedTable<E> {
             segment,
             position: position as u32,
         })
+    }
+
+    /// An entry whose hash may have `fingerprint`, and for which `is_it` says yes.
+    pub(crate) fn find_by_fingerprint(
+        &self,
+        fingerprint: Fingerprint,
+        mut is_it: impl FnMut(&E) -> bool,
+    ) -> Option<Place> {
+        // A deeper directory reads more bits than a fingerprint has, so each of their values is tried.
+        let unknown_bits = self.depth.saturating_sub(Fingerprint::HIGH_BITS);
+        let mut hashes = (0..1 << unknown_bits)
+            .map(|bits: u64| fingerprint.lowest_hash() | bits << (64 - self.depth));
+        hashes.find_map(|hash| self.find(hash, &mut is_it))
     }
 
     /// Prefetches the header of the segment of `hash`.
@@ -188,7 +209,7 @@ impl<E: Keyed> SegmentedTable<E> {
         let segment = &mut self.segments[place.segment as usize];
         let entry = segment.remove(hash, place.position as usize, &self.hasher)?;
         self.len -= 1;
-        if segment.len() <= MERGE_BELOW && !self.merge(hash) {
+        if segment.len() > MERGE_BELOW || !self.merge(hash) {
             let segment = &mut self.segments[place.segment as usize];
             if segment.shrink(&self.hasher) {
                 let moved = segment.len();
@@ -217,11 +238,45 @@ impl<E: Keyed> SegmentedTable<E> {
 
     /// Bytes that the table takes on the heap without what its entries point to: an estimate in constant time.
     pub(crate) fn heap_bytes(&self) -> usize {
-        /// Two bytes in an index that is two thirds full, and what an allocation has to spare.
-        const SHARE_BYTES: usize = 4;
-        self.len * (size_of::<E>() + SHARE_BYTES)
+        /// Two bytes in an index that is two thirds full.
+        const INDEX_BYTES: usize = 3;
+        // An allocation has an eighth to spare.
+        self.len * (size_of::<E>() + size_of::<E>() / 8 + INDEX_BYTES)
             + self.segments.len() * size_of::<Segment<E>>()
-            + self.directory.len() * size_of::<u32>()
+            + (self.directory.len() + self.of_depth.len()) * size_of::<u32>()
+    }
+
+    /// Moves its allocations, with a part for each segment. `each` may move what an entry points to.
+    pub(crate) fn relocate(
+        &mut self,
+        mover: &mut Mover<'_>,
+        mut each: impl FnMut(&mut Mover<'_>, &mut E),
+    ) where
+        E: 'static,
+    {
+        for number in 0..self.segments.len() {
+            mover.part(|mover| {
+                let entries = self.relocate_segment(number, mover).unwrap_or_default();
+                entries.iter_mut().for_each(|entry| each(mover, entry));
+            });
+        }
+    }
+
+    /// Moves the allocations of one segment, if there is one with this number, and returns its entries. Their keys must stay.
+    pub(crate) fn relocate_segment(
+        &mut self,
+        number: usize,
+        mover: &mut Mover<'_>,
+    ) -> Option<&mut [E]>
+    where
+        E: 'static,
+    {
+        if number == 0 {
+            mover.move_vec(&mut self.directory);
+            mover.move_vec(&mut self.segments);
+            mover.move_vec(&mut self.of_depth);
+        }
+        Some(self.segments.get_mut(number)?.relocate(mover))
     }
 
     /// The place of a random entry; all are equally likely.
@@ -248,13 +303,13 @@ impl<E: Keyed> SegmentedTable<E> {
     /// refused as much more often.
     fn draw(&self, rng: &mut Rng) -> Option<Place> {
         let mut pick = |bound: usize| rng.below(bound as u64) as usize;
-        let alone = self.segments.len() - self.unused.len() == 1;
+        let alone = self.segments.len() == 1;
         let segment = self.directory[pick(self.directory.len())];
         let found = &self.segments[segment as usize];
         let places = if alone {
             found.len()
         } else {
-            found.len().max(SEGMENT_ENTRIES) << (self.depth - found.depth)
+            found.len().max(SEGMENT_ENTRIES) << (self.depth - found.depth())
         };
         let position = pick(places);
         (position < found.len()).then_some(Place {
@@ -290,7 +345,7 @@ impl<E: Keyed> SegmentedTable<E> {
     fn segment_at(&self, position: u64) -> (&[E], u64) {
         let index = (position >> (POSITION_BITS - self.depth)) as usize;
         let segment = &self.segments[self.directory[index] as usize];
-        let span = 1 << (self.depth - segment.depth);
+        let span = 1 << (self.depth - segment.depth());
         let after = ((index & !(span - 1)) + span) as u64;
         (segment.entries(), after << (POSITION_BITS - self.depth))
     }
@@ -325,7 +380,7 @@ impl<E: Keyed> SegmentedTable<E> {
     fn make_room(&mut self, segment: u32, hash: u64) -> bool {
         let full = &mut self.segments[segment as usize];
         let len = full.len();
-        if len > SPLIT_ABOVE && (full.depth < self.depth || self.may_double_directory()) {
+        if len > SPLIT_ABOVE && (full.depth() < self.depth || self.may_double_directory()) {
             self.count_moved(len);
             self.split(segment, hash);
             return true;
@@ -339,7 +394,7 @@ impl<E: Keyed> SegmentedTable<E> {
     }
 
     fn split(&mut self, segment: u32, hash: u64) {
-        let depth = self.segments[segment as usize].depth;
+        let depth = self.segments[segment as usize].depth();
         if depth == self.depth {
             self.double_directory();
         }
@@ -357,8 +412,10 @@ impl<E: Keyed> SegmentedTable<E> {
             };
             side.push(entry);
         }
-        self.segments[segment as usize] = Segment::with_entries(depth + 1, lower, hasher);
-        let new = Segment::with_entries(depth + 1, upper, hasher);
+        let bit = 1 << (63 - depth);
+        self.segments[segment as usize] =
+            Segment::with_entries((depth + 1, hash & !bit), lower, hasher);
+        let new = Segment::with_entries((depth + 1, hash | bit), upper, hasher);
         let new = self.add_segment(new);
         self.of_depth[depth as usize] -= 1;
         self.of_depth[depth as usize + 1] += 2;
@@ -367,16 +424,30 @@ impl<E: Keyed> SegmentedTable<E> {
     }
 
     fn add_segment(&mut self, segment: Segment<E>) -> u32 {
-        if let Some(number) = self.unused.pop() {
-            self.segments[number as usize] = segment;
-            return number;
-        }
         let (len, size) = (self.segments.len(), size_of::<Segment<E>>());
         if len == self.segments.capacity() && SPARSE_BYTES.contains(&(2 * len * size)) {
             self.segments.reserve_exact(SPARSE_BYTES.end / size - len);
+        } else if len < 4 {
+            self.segments.reserve_exact(1);
         }
         self.segments.push(segment);
         self.segments.len() as u32 - 1
+    }
+
+    /// Removes a segment to which the directory no longer leads. The last segment takes its number.
+    fn remove_segment(&mut self, number: u32) {
+        self.segments.swap_remove(number as usize);
+        if let Some(moved) = self.segments.get(number as usize) {
+            let (first, span) = self.indices_of(moved.some_hash(), moved.depth());
+            self.directory[first..first + span].fill(number);
+        }
+        // The list grows by doubling, so it shrinks later than other vectors do.
+        let len = self.segments.len();
+        if len <= self.segments.capacity() / 4
+            && len * size_of::<Segment<E>>() < SPARSE_BYTES.start / 2
+        {
+            shrink(&mut self.segments);
+        }
     }
 
     fn may_double_directory(&self) -> bool {
@@ -396,7 +467,7 @@ impl<E: Keyed> SegmentedTable<E> {
 
     /// Joins the segment of `hash` with its neighbour if both are nearly empty; says whether it did.
     fn merge(&mut self, hash: u64) -> bool {
-        let depth = self.segments[self.segment_of(hash) as usize].depth;
+        let depth = self.segments[self.segment_of(hash) as usize].depth();
         if depth == 0 {
             return false;
         }
@@ -405,19 +476,20 @@ impl<E: Keyed> SegmentedTable<E> {
         let leave = self.directory[first + span / 2];
         let together = [keep, leave].map(|number| &self.segments[number as usize]);
         let len: usize = together.iter().map(|segment| segment.len()).sum();
-        if len > MERGE_BELOW || together.iter().any(|segment| segment.depth != depth) {
+        if len > MERGE_BELOW || together.iter().any(|segment| segment.depth() != depth) {
             return false;
         }
         let left = self.segments[leave as usize].take_entries();
         let mut entries = self.segments[keep as usize].take_entries();
         entries.extend(left);
-        self.segments[keep as usize] = Segment::with_entries(depth - 1, entries, &self.hasher);
-        self.segments[leave as usize] = Segment::new(0);
+        shrink(&mut entries);
+        self.segments[keep as usize] =
+            Segment::with_entries((depth - 1, hash), entries, &self.hasher);
         self.count_moved(len);
-        self.unused.push(leave);
         self.of_depth[depth as usize] -= 2;
         self.of_depth[depth as usize - 1] += 1;
         self.directory[first..first + span].fill(keep);
+        self.remove_segment(leave);
         self.halve_directory();
         true
     }
@@ -517,14 +589,28 @@ mod tests {
         }
         assert!(worst <= SEGMENT_ENTRIES, "{worst}");
         assert_eq!(table.len(), 10);
-        assert!(
-            (table.segments.len() - table.unused.len()) <= 2,
-            "{}",
-            (table.segments.len() - table.unused.len())
-        );
+        assert!(table.segments.len() <= 2, "{}", table.segments.len());
+        assert!(overhead(&table) < 1000, "{}", overhead(&table));
         assert!(table.depth <= 2);
         for number in 299_990..300_000 {
             assert!(place(&table, number).is_some());
+        }
+    }
+
+    #[test]
+    fn a_fingerprint_finds_its_entry_also_in_a_deep_directory() {
+        let mut table = Table::new(3);
+        (0..2_000).for_each(|number| add(&mut table, number));
+        for extra_bits in [0, Fingerprint::HIGH_BITS + 2 - table.depth] {
+            (0..extra_bits).for_each(|_| table.double_directory());
+            for number in 0..2_000 {
+                let (hash, place) = place(&table, number).unwrap();
+                let is_it = |entry: &Entry| table.hash(entry) == hash;
+                assert_eq!(
+                    table.find_by_fingerprint(Fingerprint::of(hash), is_it),
+                    Some(place)
+                );
+            }
         }
     }
 

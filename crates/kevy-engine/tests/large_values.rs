@@ -1,5 +1,6 @@
 //! Large values are written to snapshots in pieces, renamed by name, and left to the host to free.
 
+mod compaction;
 mod dumps;
 mod pieces;
 

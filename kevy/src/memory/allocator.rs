@@ -153,9 +153,10 @@ unsafe extern "C" {
 }
 
 /// Whether the page with these bytes is less than seven eighths full. From there on mimalloc lets any thread fill it.
+/// Only the address counts, which must be that of a live allocation or lie outside of the heap.
 pub(super) fn is_on_sparse_page(bytes: &[u8]) -> bool {
-    // SAFETY: the first byte is borrowed, so its page stays, if it has one.
-    !bytes.is_empty() && unsafe { kevy_page_usage(bytes.as_ptr().cast()) } < 256 / 8 * 7
+    // SAFETY: the function looks the address up in the page map, and the page of a live allocation stays.
+    unsafe { kevy_page_usage(bytes.as_ptr().cast()) < 256 / 8 * 7 }
 }
 
 /// Makes the calling thread's empty pages available to all threads, and to [`purge`].

@@ -17,7 +17,7 @@ pub(super) const WORD_BYTES: usize = 8;
 const LARGEST_BYTES: usize = 8192;
 /// What a thread keeps at most: twice what one round of eviction frees.
 const CAPACITY_BYTES: usize = 128 << 10;
-const CLASSES: usize = 33;
+const CLASSES: usize = 36;
 
 thread_local! {
     static CACHE: ThreadCache = const { ThreadCache::new() };
@@ -25,7 +25,7 @@ thread_local! {
     static AT_EXIT: CloseOnDrop = const { CloseOnDrop };
 }
 
-/// One of mimalloc's size classes.
+/// One of mimalloc's size classes, as `.cargo/config.toml` has it compiled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Class {
     index: u8,
@@ -40,8 +40,7 @@ static CLASS_OF: [Class; LARGEST_BYTES / WORD_BYTES + 1] = {
         if words * WORD_BYTES > class.bytes as usize {
             class.index += 1;
             class.bytes += match class.bytes {
-                ..16 => 8,
-                16..64 => 16,
+                ..64 => 8,
                 bytes => 1 << (bytes.ilog2() - 2),
             };
         }

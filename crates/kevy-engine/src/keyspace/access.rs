@@ -9,6 +9,7 @@ use super::{Entry, EvictionPolicy, Keyspace, Place, lfu};
 use crate::Effects;
 use crate::number::parse_i64;
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::{Now, UnixMillis};
@@ -75,6 +76,9 @@ pub(super) struct Tracker {
     is_chosen: bool,
     /// Files get the clocks.
     is_saved: bool,
+    /// Set under an LRM policy, where only changes count as accesses: the database and the hash of each key that the running
+    /// command has opened for writing.
+    written: Option<Vec<(u32, u64)>>,
 }
 
 impl Default for Tracker {
@@ -86,6 +90,7 @@ impl Default for Tracker {
             tiny: None,
             is_chosen: false,
             is_saved: false,
+            written: None,
         }
     }
 }
@@ -105,9 +110,15 @@ impl Tracker {
     #[inline]
     pub(super) fn touched(&mut self, entry: &Entry, now: Now, rng: &mut Rng) -> u32 {
         match self.tracking {
+            AccessTracking::Lru if self.written.is_some() => entry.clock(),
             AccessTracking::Lru => ticks(now.unix),
             AccessTracking::Lfu => self.counted(entry, now.unix, rng),
         }
+    }
+
+    /// Keeps the running command from counting as a change of the keys that it has opened so far.
+    pub(super) fn forget_writes(&mut self) {
+        self.written.iter_mut().for_each(Vec::clear);
     }
 
     /// Counts one access, under LFU with a probability that falls as the counter rises.
@@ -280,6 +291,54 @@ impl Keyspace {
     pub fn set_tiny_lfu(&mut self, is_on: bool) {
         let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
         self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
+    }
+
+    /// Under [`AccessTracking::Lru`]: makes only the commands that change a key count as accesses, as the LRM policies do.
+    #[doc(hidden)]
+    pub fn set_lrm(&mut self, is_on: bool) {
+        self.tracker.written =
+            (is_on && self.tracker.tracking == AccessTracking::Lru).then(Vec::new);
+    }
+
+    #[inline]
+    pub(crate) fn is_lrm(&self) -> bool {
+        self.tracker.written.is_some()
+    }
+
+    /// Notes an access by a command that may change the entry.
+    #[expect(
+        clippy::inline_always,
+        reason = "the call costs more than the usual path"
+    )]
+    #[inline(always)]
+    pub(super) fn touch_for_write(&mut self, hash: u64, place: Place, now: Now) {
+        if self.is_lrm() {
+            self.note_write(hash);
+        } else {
+            self.touch(place, now);
+        }
+    }
+
+    /// Under LRM, notes that the running command may change the entry with `hash`.
+    #[inline(never)]
+    pub(super) fn note_write(&mut self, hash: u64) {
+        if let Some(written) = &mut self.tracker.written {
+            written.push((self.database, hash));
+        }
+    }
+
+    /// Under LRM, ends a command. If it has changed something at `changed_at`, that was an access of the keys that it opened for writing.
+    pub(crate) fn settle_writes(&mut self, changed_at: Option<Now>) {
+        let written = self.tracker.written.as_mut().map(core::mem::take);
+        let Some(now) = changed_at else { return };
+        for (database, hash) in written.into_iter().flatten() {
+            self.in_database(database, |Self { table, .. }| {
+                let place = table.find(hash, |entry| table.hash(entry.key()) == hash);
+                if let Some(entry) = place.and_then(|place| table.get_mut(place)) {
+                    entry.set_clock(ticks(now.unix));
+                }
+            });
+        }
     }
 
     /// None if files do not keep the clocks.

@@ -7,7 +7,9 @@
 //! bytes: [key length: varint, if the tag cannot hold it][deadline: 8, if flagged][key][value]
 //! ```
 
-use super::{Encoding, allocated};
+use super::Encoding;
+use crate::heap::allocated;
+use crate::mover::Mover;
 use crate::raw::{Content, TAGGED_BYTES, TaggedBox, prefetch};
 use crate::value::string::LongString;
 use crate::varint::{MAX_VARINT_BYTES, read_varint, write_varint};
@@ -300,8 +302,30 @@ impl Blob {
         }
     }
 
+    /// Moves those of its allocations that lie on sparse pages.
     #[inline]
-    fn has_deadline(&self) -> bool {
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        let tag = self.0.tag();
+        match self.0.get_mut() {
+            Content::Bytes(bytes) if mover.wants(bytes) => mover.replace(self, self.clone()),
+            Content::Bytes(_) => {}
+            Content::Value(long) => {
+                mover.move_slice(&mut long.key);
+                long.value.relocate(mover);
+                if mover.wants(long) {
+                    let new = Long {
+                        key: core::mem::take(&mut long.key),
+                        deadline: long.deadline,
+                        value: core::mem::replace(&mut long.value, LongString::new(Vec::new())),
+                    };
+                    mover.replace(&mut self.0, TaggedBox::of_value(new, tag));
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn has_deadline(&self) -> bool {
         self.0.tag() & HAS_DEADLINE != 0
     }
 }

@@ -108,7 +108,7 @@ impl Keyspace {
         let hash = self.table.hash(key);
         let mut clock = None;
         if let Some(place) = self.live(hash, key, now, effects) {
-            self.touch(place, now);
+            self.touch_for_write(hash, place, now);
             clock = self.table.get(place).map(Entry::clock);
             self.discard_at(hash, place);
         }
@@ -130,7 +130,7 @@ impl Keyspace {
         now: Now,
         change: impl FnOnce(&mut T, &EncodingLimits) -> R,
     ) -> Result<R, ErrorReply> {
-        self.touch(place, now);
+        self.touch_for_write(hash, place, now);
         self.change_at(hash, place, change)
     }
 
@@ -168,6 +168,7 @@ impl Keyspace {
         let collection = T::view_mut(&mut object.value).ok_or(ErrorReply::WrongType)?;
         let part_before = collection.next_deadline();
         let result = change(collection, &limits);
+        collection.shrink_to_fit(&limits);
         let part_after = collection.next_deadline();
         let vacant = collection.is_vacant();
         let after = entry.memory_bytes();

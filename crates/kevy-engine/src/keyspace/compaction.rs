@@ -1,90 +1,96 @@
-//! Moving entries to new allocations, against fragmentation.
-//!
-//! An allocator returns a page only when all of it is free. When eviction leaves a few entries on each of many pages, one pass
-//! that copies those entries fills some of these pages and empties the others.
+//! A pass over all allocations of a keyspace that moves those on sparse pages. [`Mover`] says why, and bounds its steps.
 
-use super::garbage::LARGE_VALUE_BYTES;
 use super::{Entry, Keyspace};
-use crate::segmented::{POSITIONS, Place};
-use alloc::vec::Vec;
+use crate::mover::Mover;
 
-/// How many entries end a step once it has looked at them.
-const ENTRIES_PER_STEP: usize = 1024;
-/// How many bytes of moved entries end a step.
-const BYTES_PER_STEP: usize = 1024 * 1024;
-/// Longer strings have pages of their own.
-const LONGEST_MOVED_STRING_BYTES: usize = 512 * 1024;
+/// How far a pass has come. The keyspace may change between steps; what the pass then misses is left to the next one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Compaction {
+    pub(crate) database: u32,
+    /// The next entry, as a segment and a position in it. Behind the last segment come the deadlines.
+    pub(crate) segment: usize,
+    pub(crate) position: usize,
+    /// How many parts of that entry, or of the deadlines, are done.
+    pub(crate) parts: usize,
+    pub(crate) moved_bytes: u64,
+    pub(crate) step_counts: (usize, usize),
+}
+
+impl Compaction {
+    /// What the pass has moved so far.
+    pub fn moved_bytes(&self) -> u64 {
+        self.moved_bytes
+    }
+
+    /// How many allocations its last step has moved, and how many it has left where they were.
+    pub fn step_counts(&self) -> (usize, usize) {
+        self.step_counts
+    }
+}
 
 impl Keyspace {
-    /// Moves some entries from position `from` on, which is 0 at first. Returns where to go on, `None` at the end. Large
-    /// collections stay where they are.
-    pub fn compact(&mut self, from: u64) -> Option<u64> {
-        self.compact_where(from, &mut |_| true)
-    }
-
-    /// As [`Keyspace::compact`], but moves only the entries that are selected.
-    pub fn compact_where(
+    /// Takes a step of a pass, and says whether more follow. `is_sparse` is given an empty slice at the address of each allocation.
+    #[doc(hidden)]
+    pub fn continue_compaction(
         &mut self,
-        from: u64,
+        pass: &mut Compaction,
+        is_sparse: &dyn Fn(&[u8]) -> bool,
+    ) -> bool {
+        self.compact_selected(pass, &mut Mover::new(is_sparse), &mut |_| true)
+    }
+
+    pub(crate) fn compact_selected(
+        &mut self,
+        pass: &mut Compaction,
+        mover: &mut Mover<'_>,
         selects: &mut dyn FnMut(&Entry) -> bool,
-    ) -> Option<u64> {
-        let (database, position) = ((from / POSITIONS) as u32, from % POSITIONS);
-        let next = self.in_database(database, |of| {
-            let (places, next) = of.places_to_move(position, selects);
-            of.move_entries(&places);
-            next
+    ) -> bool {
+        let is_done = self.in_database(pass.database, |of| {
+            of.relocate_entries(pass, mover, selects) && of.relocate_deadlines(pass, mover)
         });
-        if next < POSITIONS {
-            Some(u64::from(database) * POSITIONS + next)
-        } else {
-            Some(u64::from(self.database_after(database)?) * POSITIONS)
+        pass.moved_bytes += mover.moved_bytes() as u64;
+        pass.step_counts = mover.counts();
+        if !is_done {
+            return true;
         }
+        let next = self.database_after(pass.database);
+        (pass.database, pass.segment, pass.position) = (next.unwrap_or(0), 0, 0);
+        next.is_some()
     }
 
-    /// Those of one step, and where the next begins.
-    fn places_to_move(
-        &self,
-        mut from: u64,
+    /// Says whether all entries of the selected database are done.
+    fn relocate_entries(
+        &mut self,
+        pass: &mut Compaction,
+        mover: &mut Mover<'_>,
         selects: &mut dyn FnMut(&Entry) -> bool,
-    ) -> (Vec<Place>, u64) {
-        let (mut places, mut seen, mut bytes) = (Vec::new(), 0, 0);
-        while from < POSITIONS && seen < ENTRIES_PER_STEP {
-            let (entries, after) = self.table.selected_from(from, |entry| {
-                seen += 1;
-                selects(entry) && self.is_movable(entry)
-            });
-            for (position, entry) in entries {
-                if bytes >= BYTES_PER_STEP && position > from {
-                    return (places, position);
+    ) -> bool {
+        while let Some(entries) = self.table.relocate_segment(pass.segment, mover) {
+            for entry in entries.iter_mut().skip(pass.position) {
+                if !selects(entry) {
+                    mover.note_visit();
+                } else if let Some(parts) = mover.resume(pass.parts, |mover| entry.relocate(mover))
+                {
+                    pass.parts = parts;
+                    return false;
                 }
-                bytes += entry.memory_bytes();
-                places.extend(self.table.place_of(entry.key()).1);
-                from = position;
+                (pass.position, pass.parts) = (pass.position + 1, 0);
+                if mover.is_exhausted() {
+                    return false;
+                }
             }
-            (from, seen) = (after, seen + 1);
+            (pass.segment, pass.position, pass.parts) = (pass.segment + 1, 0, 0);
         }
-        (places, from)
+        true
     }
 
-    fn move_entries(&mut self, places: &[Place]) {
-        // They are freed last, or each copy would take the block of the one before.
-        let mut originals = Vec::with_capacity(places.len());
-        for &place in places {
-            self.attribute_to_entry(place);
-            if let Some(entry) = self.table.get_mut(place) {
-                self.used_bytes -= entry.memory_bytes();
-                originals.push(core::mem::replace(entry, entry.clone()));
-                self.used_bytes += entry.memory_bytes();
-            }
-        }
-    }
-
-    fn is_movable(&self, entry: &Entry) -> bool {
-        let is_short = match entry.string() {
-            Ok(string) => string.len() <= LONGEST_MOVED_STRING_BYTES,
-            Err(_) => entry.memory_bytes() < LARGE_VALUE_BYTES,
-        };
-        // A copy would lack what a snapshot or a dump has captured in it.
-        is_short && (entry.is_short_string() || (self.snapshot.is_none() && self.dumps.is_empty()))
+    /// Says whether all deadlines of the selected database are done.
+    fn relocate_deadlines(&mut self, pass: &mut Compaction, mover: &mut Mover<'_>) -> bool {
+        let parts = mover.resume(pass.parts, |mover| {
+            self.deadlines.relocate(mover);
+            self.part_deadlines.relocate(mover);
+        });
+        pass.parts = parts.unwrap_or(0);
+        parts.is_none()
     }
 }

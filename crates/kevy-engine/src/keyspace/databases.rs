@@ -3,9 +3,11 @@
 //! The selected database lies in the keyspace's own fields, so that a lookup costs the same with one database as with many. The
 //! others are kept aside, and only while they hold something.
 
+use super::entry::TABLE_SHARE_BYTES;
 use super::expiry::Deadlines;
 use super::snapshot::Snapshot;
 use super::{Entry, ExpiryMode, Keyspace};
+use crate::deadline_index::RECORD_BYTES;
 use crate::segmented::SegmentedTable;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -28,6 +30,20 @@ pub struct DatabaseSize {
     pub average_ttl_ms: i64,
     /// Its hashes that have fields with a deadline.
     pub with_expiring_fields: usize,
+}
+
+impl DatabaseSize {
+    /// The part of [`Keyspace::used_bytes`] that its table of keys takes.
+    #[doc(hidden)]
+    pub fn table_bytes(&self) -> usize {
+        self.keys * TABLE_SHARE_BYTES
+    }
+
+    /// The part that its index of deadlines takes.
+    #[doc(hidden)]
+    pub fn deadline_bytes(&self) -> usize {
+        (self.expiring + self.with_expiring_fields) * RECORD_BYTES
+    }
 }
 
 /// A database that is not selected.

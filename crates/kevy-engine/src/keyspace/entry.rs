@@ -5,6 +5,9 @@ use super::blob::Blob;
 use super::garbage::LARGE_VALUE_BYTES;
 use super::object::Object;
 use crate::Effects;
+use crate::deadline_index::RECORD_BYTES;
+use crate::heap::allocated;
+use crate::mover::Mover;
 use crate::value::capture::Capturable;
 use crate::value::{Collection, Hash, List, Set, SortedSet, Stream};
 use alloc::boxed::Box;
@@ -14,6 +17,9 @@ use kevy_proto::time::{Now, UnixMillis};
 
 /// The longest string that Redis keeps beside its header (`OBJ_ENCODING_EMBSTR_SIZE_LIMIT`), in bytes.
 pub const EMBSTR_LIMIT_BYTES: usize = 44;
+
+/// An entry, some slack and its share of a segment's index.
+pub(super) const TABLE_SHARE_BYTES: usize = 21;
 
 /// How a value is stored, by the names that `OBJECT ENCODING` uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +132,16 @@ impl Value {
 
     /// Bytes it holds on the heap, an estimate.
     fn heap_bytes(&self) -> usize {
-        on_collection!(self, bytes => bytes.capacity(), found => found.heap_bytes())
+        on_collection!(self, bytes => allocated(bytes.capacity()), found => found.heap_bytes())
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        if let Self::List(list) = self {
+            mover.move_box(list);
+        } else if let Self::Stream(stream) = self {
+            mover.move_box(stream);
+        }
+        on_collection!(self, bytes => mover.move_vec(bytes), found => found.relocate(mover));
     }
 }
 
@@ -213,20 +228,36 @@ impl Entry {
         access::frequency(self.clock(), now.unix)
     }
 
-    /// An estimate of the memory that the key takes, its share of the table included.
+    /// An estimate of the memory that the key takes, its shares of the table and of the index of deadlines included.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        /// An entry, some slack and its share of a segment's index.
-        const TABLE_SHARE_BYTES: usize = 21;
         let heap = match self {
             Self::String(blob) => blob.memory_bytes(),
             Self::Object(object) => {
-                allocated(size_of::<Object>())
-                    + allocated(object.head_bytes())
-                    + allocated(object.value.heap_bytes())
+                allocated(size_of::<Object>()) + object.head_bytes() + object.value.heap_bytes()
             }
         };
-        TABLE_SHARE_BYTES + heap
+        TABLE_SHARE_BYTES + heap + usize::from(self.has_deadline()) * RECORD_BYTES
+    }
+
+    #[inline]
+    fn has_deadline(&self) -> bool {
+        match self {
+            Self::String(blob) => blob.has_deadline(),
+            Self::Object(object) => object.deadline().is_some(),
+        }
+    }
+
+    /// Moves those of its allocations that lie on sparse pages.
+    #[inline]
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match self {
+            Self::String(blob) => blob.relocate(mover),
+            Self::Object(object) => {
+                mover.move_box(object);
+                object.relocate(mover);
+            }
+        }
     }
 
     /// Emits the effects that rebuild this entry, whatever its key held before.
@@ -338,14 +369,6 @@ fn emit_set(effects: &mut Effects, key: &[u8], value: &[u8], deadline: Option<&[
     }
 }
 
-/// What an allocator with four size classes to a doubling (mimalloc) spends on `bytes`.
-#[inline]
-pub(crate) fn allocated(bytes: usize) -> usize {
-    let step = (bytes.next_power_of_two() / 8).max(16);
-    // `next_multiple_of` would divide.
-    (bytes + step - 1) & !(step - 1)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -368,14 +391,5 @@ mod tests {
         ] {
             assert_eq!(Encoding::of_string(value).name(), encoding);
         }
-    }
-
-    #[test]
-    fn size_classes_are_a_quarter_apart() {
-        assert_eq!(allocated(0), 0);
-        assert_eq!(allocated(85), 96);
-        assert_eq!(allocated(1000), 1024);
-        assert_eq!(allocated(1025), 1280);
-        assert_eq!(allocated(4096), 4096);
     }
 }

@@ -1,9 +1,10 @@
 //! Absolute deadlines, in their order: which keys go next, and when.
 
 use super::{Entry, HIDDEN_AT, Keyspace, is_due};
+use crate::deadline_index::{DeadlineIndex, Record};
+use crate::mover::Mover;
 use crate::segmented::{Place, SegmentedTable};
 use crate::{Effects, EventClasses};
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::time::{Now, UnixMillis};
 
@@ -34,10 +35,11 @@ pub enum ExpiryMode {
 /// The deadlines of all keys that have one.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    /// Invariant: together with `parked`, holds `(deadline, hash)` exactly for the entries that have a deadline.
-    order: BTreeSet<(i64, u64)>,
+    /// Invariant: together with `parked`, it has one record for each entry that has a deadline.
+    order: DeadlineIndex,
     /// Those of foreign keys that have passed: they would block the others.
-    parked: BTreeSet<(i64, u64)>,
+    parked: DeadlineIndex,
+    len: usize,
     /// The sum of all deadlines, for their average.
     sum: i128,
     /// How many of them hide a value that is still being transferred.
@@ -46,25 +48,47 @@ pub(super) struct Deadlines {
 
 impl Deadlines {
     pub(super) fn add(&mut self, deadline: i64, hash: u64) {
-        if !self.parked.contains(&(deadline, hash)) && self.order.insert((deadline, hash)) {
-            self.sum += i128::from(deadline);
-            self.hidden += usize::from(deadline == HIDDEN_AT.0);
-        }
+        self.order.add(Record::new(deadline, hash));
+        self.len += 1;
+        self.sum += i128::from(deadline);
+        self.hidden += usize::from(deadline == HIDDEN_AT.0);
     }
 
     pub(super) fn remove(&mut self, deadline: i64, hash: u64) {
-        if self.order.remove(&(deadline, hash)) || self.parked.remove(&(deadline, hash)) {
-            self.sum -= i128::from(deadline);
-            self.hidden -= usize::from(deadline == HIDDEN_AT.0);
+        let record = Record::new(deadline, hash);
+        let was_there = self.order.remove(record) || self.parked.remove(record);
+        debug_assert!(was_there, "the index has every deadline");
+        self.len -= 1;
+        self.sum -= i128::from(deadline);
+        self.hidden -= usize::from(deadline == HIDDEN_AT.0);
+    }
+
+    /// Changes the deadline of the entry with `hash`.
+    fn change(&mut self, hash: u64, before: Option<i64>, after: Option<i64>) {
+        if let Some(before) = before {
+            self.remove(before, hash);
+        }
+        if let Some(after) = after {
+            self.add(after, hash);
         }
     }
 
-    pub(super) fn park(&mut self, deadline: i64, hash: u64) {
-        self.parked.extend(self.order.take(&(deadline, hash)));
+    pub(super) fn park(&mut self, record: Record) {
+        if self.order.remove(record) {
+            self.parked.add(record);
+        }
     }
 
     pub(super) fn unpark(&mut self) {
-        self.order.extend(core::mem::take(&mut self.parked));
+        let parked = core::mem::take(&mut self.parked);
+        parked
+            .within(0..i64::MAX)
+            .for_each(|record| self.order.add(record));
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.order.relocate(mover);
+        self.parked.relocate(mover);
     }
 
     /// The average time to live over `all`; 0 if there is no deadline.
@@ -79,7 +103,7 @@ impl Deadlines {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.order.len() + self.parked.len()
+        self.len
     }
 
     pub(super) fn hidden(&self) -> usize {
@@ -88,37 +112,22 @@ impl Deadlines {
 
     /// How many of the hidden values have parts with a deadline.
     pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
-        let hidden = (HIDDEN_AT.0, 0)..=(HIDDEN_AT.0, u64::MAX);
-        let all = self
-            .order
-            .range(hidden.clone())
-            .chain(self.parked.range(hidden));
-        all.filter_map(|of| table.get(Self::find(table, *of)?)?.part_deadline_ms())
+        let both = [&self.order, &self.parked].into_iter();
+        let hidden = both.flat_map(|index| index.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1));
+        let places = hidden.filter_map(|record| record.find(table, Entry::deadline_ms));
+        places
+            .filter_map(|(_, place)| table.get(place)?.part_deadline_ms())
             .count()
     }
 
     /// The earliest first, without the parked ones.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
-        self.order.iter().copied()
+    pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
+        self.order.iter()
     }
 
-    /// The entry that has a deadline.
-    pub(super) fn find(
-        table: &SegmentedTable<Entry>,
-        (deadline, hash): (i64, u64),
-    ) -> Option<Place> {
-        table.find(hash, |entry| {
-            entry.deadline_ms() == Some(deadline) && table.hash(entry.key()) == hash
-        })
-    }
-
-    pub(super) fn first(&self) -> Option<(i64, u64)> {
-        self.order.first().copied()
-    }
-
-    /// The first deadline, if it has passed.
-    pub(super) fn due(&self, now: Now) -> Option<(i64, u64)> {
-        self.first().filter(|&(deadline, _)| now.unix.0 > deadline)
+    /// The first record, if its deadline has passed.
+    pub(super) fn due(&self, now: Now) -> Option<Record> {
+        self.order.due(now.unix.0)
     }
 }
 
@@ -154,12 +163,11 @@ impl Keyspace {
     fn expire_selected(&mut self, now: Now, budget: usize, effects: &mut Effects) -> bool {
         let mut left = budget;
         while left > 0
-            && let Some((deadline, hash)) = self.deadlines.due(now)
+            && let Some(record) = self.deadlines.due(now)
         {
-            match self.with_deadline(deadline, hash) {
-                Some(place) if self.is_foreign_at(place) => self.deadlines.park(deadline, hash),
-                Some(place) => self.expire_at(hash, place, effects),
-                None => self.deadlines.remove(deadline, hash),
+            match self.find_own(record, Entry::deadline_ms) {
+                Some((hash, place)) => self.expire_at(hash, place, effects),
+                None => self.deadlines.park(record),
             }
             left -= 1;
         }
@@ -172,9 +180,8 @@ impl Keyspace {
         if !self.expires_actively() {
             return None;
         }
-        let firsts = self.all_deadlines().filter_map(|(_, of)| of.first());
-        let (deadline, _) = firsts.min()?;
-        Some(UnixMillis(deadline))
+        let firsts = self.all_deadlines().filter_map(|(_, of)| of.order.first());
+        Some(UnixMillis(firsts.min()?.deadline_ms()))
     }
 
     /// Number of keys that have a deadline.
@@ -212,13 +219,15 @@ impl Keyspace {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
     }
 
-    pub(super) fn is_foreign_at(&self, place: Place) -> bool {
-        let entry = self.table.get(place);
-        entry.is_some_and(|entry| self.is_foreign(entry.key()))
-    }
-
-    fn with_deadline(&self, deadline: i64, hash: u64) -> Option<Place> {
-        Deadlines::find(&self.table, (deadline, hash))
+    /// The hash and the place of an entry that has `record` and is not foreign.
+    pub(super) fn find_own(
+        &self,
+        record: Record,
+        deadline_of: fn(&Entry) -> Option<i64>,
+    ) -> Option<(u64, Place)> {
+        record.find(&self.table, |entry| {
+            deadline_of(entry).filter(|_| !self.is_foreign(entry.key()))
+        })
     }
 
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {
@@ -247,23 +256,23 @@ impl Keyspace {
         self.expiry_mode != ExpiryMode::Ignore && is_due(entry, now)
     }
 
-    /// Changes the deadline kept for the entry at `place` from `before` to what the entry says.
+    /// Notes that the deadline of the entry with `hash` has changed.
     pub(super) fn deadline_changed(&mut self, hash: u64, before: Option<i64>, after: Option<i64>) {
-        if before == after {
-            return;
-        }
-        if let Some(before) = before {
-            self.forget_deadline(before, hash);
-        }
-        if let Some(after) = after {
-            self.deadlines.add(after, hash);
+        if before != after {
+            self.deadlines.change(hash, before, after);
         }
     }
 
-    /// Forgets a deadline that an entry had, unless another key with the same hash has the same one.
-    pub(super) fn forget_deadline(&mut self, deadline: i64, hash: u64) {
-        if self.with_deadline(deadline, hash).is_none() {
-            self.deadlines.remove(deadline, hash);
+    /// Notes that the earliest deadline of its parts has changed.
+    #[inline]
+    pub(super) fn part_deadline_changed(
+        &mut self,
+        hash: u64,
+        before: Option<i64>,
+        after: Option<i64>,
+    ) {
+        if before != after {
+            self.part_deadlines.change(hash, before, after);
         }
     }
 }

@@ -1,8 +1,8 @@
 //! A string that changes in place: what `APPEND`, `SETRANGE`, `SETBIT` and `BITFIELD` write to.
 
 use super::blob::{Blob, Parts};
-use super::entry::allocated;
 use super::{Encoding, Entry, Value};
+use crate::heap::allocated;
 use crate::value::string::StringCaptures;
 use alloc::vec::Vec;
 use core::ops::Range;

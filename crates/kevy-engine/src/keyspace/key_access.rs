@@ -3,6 +3,7 @@
 use super::blob::{Blob, Parts};
 use super::{Access, AccessTracking, Encoding, Entry, Expiry, Keyspace, StringMut, Value};
 use crate::EventClasses;
+use crate::deadline_index::RECORD_BYTES;
 use crate::segmented::Place;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
@@ -100,6 +101,9 @@ impl<'a> KeyAccess<'a> {
             && blob.overwrite(parts)
         {
             if deadline != parts.deadline {
+                // A long string stays in place when it gains or loses its deadline.
+                keyspace.used_bytes += usize::from(parts.deadline.is_some()) * RECORD_BYTES;
+                keyspace.used_bytes -= usize::from(deadline.is_some()) * RECORD_BYTES;
                 keyspace.deadline_changed(self.hash, deadline, parts.deadline);
             }
             return;
@@ -164,6 +168,7 @@ impl<'a> KeyAccess<'a> {
             AccessTracking::Lfu => Access::of(idle_seconds, frequency),
         };
         let clock = self.keyspace.tracker.restored(access, self.now.unix);
+        self.keyspace.tracker.forget_writes();
         let table = &mut self.keyspace.table;
         if let Some(entry) = self.place.and_then(|place| table.get_mut(place)) {
             entry.set_clock(clock);

@@ -49,10 +49,11 @@ mod walk;
 
 pub use access::{Access, AccessReader, AccessTracking};
 pub use blob::Blob;
+#[doc(hidden)]
+pub use compaction::Compaction;
 pub use databases::DatabaseSize;
 pub use detached::Detached;
 pub use dump::{DumpProgress, DumpReader};
-pub(crate) use entry::allocated;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
 pub use expiry::{Expiry, ExpiryMode};
@@ -60,6 +61,7 @@ pub use foreign::ForeignKeys;
 #[doc(hidden)]
 pub use frontier::Frontier;
 pub use garbage::Garbage;
+pub(crate) use garbage::LARGE_VALUE_BYTES;
 pub use growable::StringMut;
 pub use key_access::KeyAccess;
 pub use lending::{Loan, Returned};
@@ -204,7 +206,7 @@ impl Keyspace {
             flushed: dump::Flushed::default(),
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
-            large_value_bytes: garbage::LARGE_VALUE_BYTES,
+            large_value_bytes: LARGE_VALUE_BYTES,
             stagings: None,
             borrowed: Vec::new(),
         }
@@ -259,7 +261,7 @@ impl Keyspace {
         let place = self.live(hash, key, now, effects);
         if let Some(place) = place {
             self.preserve(hash, place);
-            self.touch(place, now);
+            self.touch_for_write(hash, place, now);
         }
         KeyAccess::new(self, key, hash, place, now)
     }
@@ -426,7 +428,7 @@ impl Keyspace {
         }
         self.used_bytes -= entry.memory_bytes();
         if let Some(deadline) = entry.deadline_ms() {
-            self.forget_deadline(deadline, hash);
+            self.deadlines.remove(deadline, hash);
         }
         self.part_deadline_changed(hash, entry.part_deadline_ms(), None);
         Some(entry)

@@ -1,15 +1,15 @@
 //! A key whose value grows in place.
 //!
-//! Memory comes in steps of 16 bytes, so the struct is kept at 48. A short key lies inside of it. A longer one has an allocation
-//! of its own, as has one with a deadline, which few such keys have.
+//! The struct is kept at 48 bytes. A short key lies inside of it. A longer one has an allocation
+//! of its own, and so has all but the shortest beside a deadline.
 
 use super::access::{CLOCK_BITS, CLOCK_MASK};
 use super::entry::Value;
+use crate::heap::allocated;
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
-/// Bytes of a deadline.
-const DEADLINE_BYTES: usize = 8;
 /// The longest key that lies inside of its object.
 const INLINE_KEY_BYTES: usize = 19;
 
@@ -30,9 +30,13 @@ enum Head {
     },
     Allocated {
         word: [u8; 4],
-        has_deadline: bool,
-        /// `[deadline: 8, Unix milliseconds, if there is one][key]`
-        bytes: Box<[u8]>,
+        key: Box<[u8]>,
+    },
+    Expiring {
+        word: [u8; 4],
+        /// Unix milliseconds.
+        deadline: [u8; 8],
+        key: CompactBytes<10>,
     },
 }
 
@@ -50,11 +54,8 @@ impl Object {
             Head::Inline { word, key } => {
                 &key[..(u32::from_le_bytes(*word) >> CLOCK_BITS) as usize]
             }
-            Head::Allocated {
-                has_deadline,
-                bytes,
-                ..
-            } => &bytes[usize::from(*has_deadline) * DEADLINE_BYTES..],
+            Head::Allocated { key, .. } => key,
+            Head::Expiring { key, .. } => key,
         }
     }
 
@@ -66,24 +67,17 @@ impl Object {
     /// When the key goes, in Unix milliseconds.
     #[inline]
     pub(super) fn deadline(&self) -> Option<i64> {
-        let Head::Allocated {
-            has_deadline: true,
-            bytes,
-            ..
-        } = &self.head
-        else {
+        let Head::Expiring { deadline, .. } = &self.head else {
             return None;
         };
-        bytes.first_chunk().map(|at| i64::from_le_bytes(*at))
+        Some(i64::from_le_bytes(*deadline))
     }
 
     /// Changes the deadline; allocates only if there was none before or shall be none.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
-        match (deadline, self.deadline(), &mut self.head) {
-            (None, None, _) => {}
-            (Some(at), Some(_), Head::Allocated { bytes, .. }) => {
-                bytes[..DEADLINE_BYTES].copy_from_slice(&at.to_le_bytes());
-            }
+        match (deadline, &mut self.head) {
+            (None, Head::Inline { .. } | Head::Allocated { .. }) => {}
+            (Some(at), Head::Expiring { deadline, .. }) => *deadline = at.to_le_bytes(),
             _ => self.head = Head::new(self.key(), deadline, self.clock()),
         }
     }
@@ -95,51 +89,67 @@ impl Object {
 
     #[inline]
     pub(super) fn clock(&self) -> u32 {
-        let (Head::Inline { word, .. } | Head::Allocated { word, .. }) = &self.head;
+        let (Head::Inline { word, .. }
+        | Head::Allocated { word, .. }
+        | Head::Expiring { word, .. }) = &self.head;
         u32::from_le_bytes(*word) & CLOCK_MASK
     }
 
     #[inline]
     pub(super) fn set_clock(&mut self, clock: u32) {
-        let (Head::Inline { word, .. } | Head::Allocated { word, .. }) = &mut self.head;
+        let (Head::Inline { word, .. }
+        | Head::Allocated { word, .. }
+        | Head::Expiring { word, .. }) = &mut self.head;
         *word = (u32::from_le_bytes(*word) & !CLOCK_MASK | clock & CLOCK_MASK).to_le_bytes();
     }
 
-    /// Bytes of the key's allocation.
+    /// What the key's allocation costs.
+    #[inline]
     pub(super) fn head_bytes(&self) -> usize {
         match &self.head {
             Head::Inline { .. } => 0,
-            Head::Allocated { bytes, .. } => bytes.len(),
+            Head::Allocated { key, .. } => allocated(key.len()),
+            Head::Expiring { key, .. } => key.heap_bytes(),
         }
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match &mut self.head {
+            Head::Inline { .. } => {}
+            Head::Allocated { key, .. } => mover.move_slice(key),
+            Head::Expiring { key, .. } => mover.move_bytes(key),
+        }
+        self.value.relocate(mover);
     }
 }
 
 impl Head {
     fn new(name: &[u8], deadline: Option<i64>, clock: u32) -> Self {
         let clock = clock & CLOCK_MASK;
-        if deadline.is_none() && name.len() <= INLINE_KEY_BYTES {
-            let word = ((name.len() as u32) << CLOCK_BITS | clock).to_le_bytes();
-            let mut key = [0; INLINE_KEY_BYTES];
-            key[..name.len()].copy_from_slice(name);
-            return Self::Inline { word, key };
+        let word = clock.to_le_bytes();
+        if let Some(deadline) = deadline.map(i64::to_le_bytes) {
+            let key = name.into();
+            return Self::Expiring {
+                word,
+                deadline,
+                key,
+            };
         }
-        let has_deadline = deadline.is_some();
-        let mut bytes = Vec::with_capacity(usize::from(has_deadline) * DEADLINE_BYTES + name.len());
-        if let Some(at) = deadline {
-            bytes.extend_from_slice(&at.to_le_bytes());
+        if name.len() > INLINE_KEY_BYTES {
+            let key = name.into();
+            return Self::Allocated { word, key };
         }
-        bytes.extend_from_slice(name);
-        Self::Allocated {
-            word: clock.to_le_bytes(),
-            has_deadline,
-            bytes: bytes.into_boxed_slice(),
-        }
+        let word = ((name.len() as u32) << CLOCK_BITS | clock).to_le_bytes();
+        let mut key = [0; INLINE_KEY_BYTES];
+        key[..name.len()].copy_from_slice(name);
+        Self::Inline { word, key }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::vec::Vec;
 
     #[test]
     fn an_object_takes_48_bytes() {

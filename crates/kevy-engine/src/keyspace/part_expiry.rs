@@ -2,8 +2,7 @@
 //!
 //! Each value keeps its own; the keyspace keeps the earliest of each value, so that it knows which value to look into next.
 
-use super::{ExpiryMode, Keyspace};
-use crate::segmented::Place;
+use super::{Entry, ExpiryMode, Keyspace};
 use crate::value::Hash;
 use crate::{Effects, EventClasses};
 use alloc::vec::Vec;
@@ -23,17 +22,13 @@ impl Keyspace {
     pub(super) fn expire_parts(&mut self, now: Now, budget: usize, effects: &mut Effects) {
         let mut left = budget;
         while left > 0
-            && let Some((deadline, hash)) = self.part_deadlines.due(now)
+            && let Some(record) = self.part_deadlines.due(now)
         {
-            let Some(place) = self.with_part_deadline(deadline, hash) else {
-                self.part_deadlines.remove(deadline, hash);
-                continue;
-            };
-            if self.is_foreign_at(place) {
-                self.part_deadlines.park(deadline, hash);
+            let Some((hash, place)) = self.find_own(record, Entry::part_deadline_ms) else {
+                self.part_deadlines.park(record);
                 left -= 1;
                 continue;
-            }
+            };
             let key = self.table.get(place).map(|entry| entry.key().to_vec());
             let key = key.unwrap_or_default();
             let removed = self
@@ -61,31 +56,5 @@ impl Keyspace {
             effects.emit_with_tail(&[b"HDEL", key], names.iter().map(Vec::as_slice));
         });
         self.note_event(EventClasses::HASH, "hexpired", key);
-    }
-
-    /// Changes the part deadline kept for an entry from `before` to `after`, which the entry says now.
-    pub(super) fn part_deadline_changed(
-        &mut self,
-        hash: u64,
-        before: Option<i64>,
-        after: Option<i64>,
-    ) {
-        if before == after {
-            return;
-        }
-        if let Some(before) = before
-            && self.with_part_deadline(before, hash).is_none()
-        {
-            self.part_deadlines.remove(before, hash);
-        }
-        if let Some(after) = after {
-            self.part_deadlines.add(after, hash);
-        }
-    }
-
-    fn with_part_deadline(&self, deadline: i64, hash: u64) -> Option<Place> {
-        self.table.find(hash, |entry| {
-            entry.part_deadline_ms() == Some(deadline) && self.table.hash(entry.key()) == hash
-        })
     }
 }

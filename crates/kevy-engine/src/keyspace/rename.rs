@@ -58,6 +58,8 @@ impl Keyspace {
             snapshot.rename(&mut entry, to);
         }
         self.rename_for_dumps(from, to);
-        self.insert(self.table.hash(to), entry.with_key(to));
+        let hash = self.table.hash(to);
+        self.note_write(hash);
+        self.insert(hash, entry.with_key(to));
     }
 }

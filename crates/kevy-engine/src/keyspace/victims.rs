@@ -1,7 +1,6 @@
 //! Finds the keys that a policy would miss least: the worst of one large sample over all databases (decision 0026).
 
 use super::access::TICKS_PER_SECOND;
-use super::expiry::Deadlines;
 use super::{AccessReader, AccessTracking, Entry, EvictionPolicy, Keyspace};
 use crate::segmented::{Keyed, Place, SegmentedTable};
 use alloc::vec::Vec;
@@ -148,9 +147,7 @@ impl Sample<'_> {
                 rng.next_u64() as u32,
                 ((self.wanted as u64) << 32) / self.eligible as u64,
             );
-            self.take_deadlines(usize::MAX, |hash| {
-                u64::from((hash as u32).wrapping_add(salt)) < share
-            });
+            self.take_deadlines(usize::MAX, |lot| u64::from(lot.wrapping_add(salt)) < share);
         }
         let step = (self.wanted * keys / self.eligible).min(SEARCHED_ENTRIES);
         let (mut searched, least) = (0, self.wanted.min(per_victim).div_ceil(SAMPLE_FACTOR));
@@ -172,14 +169,14 @@ impl Sample<'_> {
         }
     }
 
-    /// Takes the first `most` of each database whose hashes are selected.
-    fn take_deadlines(&mut self, most: usize, selects: impl Fn(u64) -> bool) {
+    /// Takes the first `most` of each database whose lots are selected.
+    fn take_deadlines(&mut self, most: usize, selects: impl Fn(u32) -> bool) {
         for (database, table, deadlines) in self.keyspace.tables() {
-            let selected = deadlines.iter().filter(|(_, hash)| selects(*hash));
-            let places = selected.filter_map(|deadline| Deadlines::find(table, deadline));
+            let selected = deadlines.iter().filter(|record| selects(record.lot()));
+            let places = selected.filter_map(|record| record.find(table, Entry::deadline_ms));
             for (place, entry) in places
                 .take(most)
-                .filter_map(|at| Some((at, table.get(at)?)))
+                .filter_map(|(_, at)| Some((at, table.get(at)?)))
             {
                 self.take(database, place, entry);
             }

@@ -1,6 +1,6 @@
 //! One word that owns a box, or a few bytes with their length.
 
-use alloc::alloc::{alloc_zeroed, dealloc, handle_alloc_error};
+use alloc::alloc::{alloc, dealloc, handle_alloc_error};
 use alloc::boxed::Box;
 use core::alloc::Layout;
 use core::fmt;
@@ -8,20 +8,17 @@ use core::marker::PhantomData;
 use core::num::NonZeroUsize;
 use core::ptr::NonNull;
 
-/// What precedes the bytes in their allocation.
-#[derive(Clone, Copy)]
-struct Header {
-    length: u16,
-    tag: u16,
-}
-
-/// The bit of the address that is set for bytes. Neither kind of allocation has an odd address.
+/// The bit of the word that is set for bytes. Neither kind of allocation has an odd address.
 const IS_BYTES: NonZeroUsize = NonZeroUsize::MIN;
+/// The word of bytes is `[tag: 6 bits][length: 10][address: 48]`.
+const ADDRESS_BITS: u32 = 48;
+const LENGTH_BITS: u32 = 10;
+const TAG_BITS: u32 = 6;
 
 /// A `Box<T>`, or tagged bytes.
 pub(crate) struct Thin<T> {
-    /// Invariant: a leaked `Box<T>`; or [`IS_BYTES`] alone, for no bytes and a tag of 0; or, with that bit added, an allocation of
-    /// [`layout`] that holds a [`Header`] and as many bytes as it says. Nothing else owns either.
+    /// Invariant: a leaked `Box<T>`, or a word of bytes with [`IS_BYTES`] set. The address of that is 0 if the length is, and
+    /// otherwise an initialised allocation of [`layout`]. Nothing else owns either.
     word: NonNull<u8>,
     owns: PhantomData<Box<T>>,
 }
@@ -34,19 +31,12 @@ unsafe impl<T: Sync> Sync for Thin<T> {}
 /// The bytes of a [`Thin`], and their owner's tag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShortBytes<'a> {
-    pub(crate) tag: u16,
+    pub(crate) tag: u8,
     pub(crate) bytes: &'a [u8],
 }
 
-impl ShortBytes<'_> {
-    pub(crate) fn heap_bytes(self) -> usize {
-        size_of::<Header>() + self.bytes.len()
-    }
-}
-
-fn layout(length: u16) -> Layout {
-    let size = size_of::<Header>() + usize::from(length);
-    Layout::from_size_align(size, align_of::<Header>()).expect("it is small")
+fn layout(length: usize) -> Layout {
+    Layout::from_size_align(length, 2).expect("it is small")
 }
 
 impl<T> Thin<T> {
@@ -63,20 +53,34 @@ impl<T> Thin<T> {
         Self::of(NonNull::from(Box::leak(Box::new(value))).cast())
     }
 
-    /// `length` zeros, as `fill` leaves them.
+    /// `length` zeros, as `fill` leaves them. `None` if the allocator's addresses leave no bits for the tag and the length.
+    ///
+    /// # Panics
+    /// If the tag or the length has too many bits.
     #[inline]
-    pub(crate) fn bytes(tag: u16, length: u16, fill: impl FnOnce(&mut [u8])) -> Self {
-        // SAFETY: the layout has at least the size of a header.
-        let Some(start) = NonNull::new(unsafe { alloc_zeroed(layout(length)) }) else {
+    pub(crate) fn bytes(tag: u8, length: usize, fill: impl FnOnce(&mut [u8])) -> Option<Self> {
+        assert!(tag >> TAG_BITS == 0 && length >> LENGTH_BITS == 0);
+        let high = (usize::from(tag) << LENGTH_BITS | length) << ADDRESS_BITS;
+        if length == 0 {
+            return Some(Self::of(NonNull::without_provenance(IS_BYTES | high)));
+        }
+        // SAFETY: the layout is not empty.
+        let Some(start) = NonNull::new(unsafe { alloc(layout(length)) }) else {
             handle_alloc_error(layout(length));
         };
-        let header = start.cast::<Header>();
-        // SAFETY: the allocation is new, aligned for a header, and has `length` initialised bytes behind one.
+        if start.addr().get() >> ADDRESS_BITS != 0 {
+            // SAFETY: it was just allocated with this layout.
+            unsafe { dealloc(start.as_ptr(), layout(length)) };
+            return None;
+        }
+        // SAFETY: the allocation is new, and has `length` bytes.
         fill(unsafe {
-            header.write(Header { length, tag });
-            NonNull::slice_from_raw_parts(header.add(1).cast(), length.into()).as_mut()
+            start.write_bytes(0, length);
+            NonNull::slice_from_raw_parts(start, length).as_mut()
         });
-        Self::of(start.map_addr(|address| address | IS_BYTES))
+        Some(Self::of(
+            start.map_addr(|address| address | IS_BYTES | high),
+        ))
     }
 
     #[inline]
@@ -84,11 +88,13 @@ impl<T> Thin<T> {
         self.word.addr().get() & IS_BYTES.get() != 0
     }
 
-    /// The allocation of the bytes, if it has bytes and they have one.
+    /// The allocation of a word of bytes, if they have one.
     #[inline]
-    fn header(&self) -> Option<NonNull<Header>> {
-        let start = self.word.as_ptr().map_addr(|at| at & !IS_BYTES.get());
-        NonNull::new(start.cast()).filter(|_| self.is_bytes())
+    fn allocation(&self) -> Option<NonNull<[u8]>> {
+        let length = (self.word.addr().get() >> ADDRESS_BITS) & ((1 << LENGTH_BITS) - 1);
+        let mask = (1 << ADDRESS_BITS) - 1 - IS_BYTES.get();
+        let start = NonNull::new(self.word.as_ptr().map_addr(|word| word & mask))?;
+        Some(NonNull::slice_from_raw_parts(start, length))
     }
 
     /// The value in the box, or else the bytes.
@@ -98,15 +104,12 @@ impl<T> Thin<T> {
             // SAFETY: by the invariant it is a box, which lives as long as `self`.
             return Ok(unsafe { self.word.cast().as_ref() });
         }
-        let Some(header) = self.header() else {
-            return Err(ShortBytes { tag: 0, bytes: &[] });
-        };
-        // SAFETY: by the invariant the header and its bytes are initialised, and live as long as `self`.
-        unsafe {
-            let Header { length, tag } = header.read();
-            let bytes = NonNull::slice_from_raw_parts(header.add(1).cast(), length.into()).as_ref();
-            Err(ShortBytes { tag, bytes })
-        }
+        let tag = (self.word.addr().get() >> (ADDRESS_BITS + LENGTH_BITS)) as u8;
+        // SAFETY: by the invariant the bytes are initialised, and live as long as `self`.
+        let bytes = self
+            .allocation()
+            .map_or(&[][..], |bytes| unsafe { bytes.as_ref() });
+        Err(ShortBytes { tag, bytes })
     }
 
     /// The value in the box, if it is one.
@@ -123,20 +126,9 @@ impl<T> Drop for Thin<T> {
         if !self.is_bytes() {
             // SAFETY: it is the box that `boxed` leaked, and is not used again.
             drop(unsafe { Box::from_raw(self.word.cast::<T>().as_ptr()) });
-        } else if let Some(header) = self.header() {
+        } else if let Some(bytes) = self.allocation() {
             // SAFETY: `bytes` allocated it with this layout, and it is not used again.
-            unsafe { dealloc(header.as_ptr().cast(), layout(header.read().length)) }
-        }
-    }
-}
-
-impl<T: Clone> Clone for Thin<T> {
-    fn clone(&self) -> Self {
-        match self.get() {
-            Ok(value) => Self::boxed(value.clone()),
-            Err(ShortBytes { tag, bytes }) => {
-                Self::bytes(tag, bytes.len() as u16, |copy| copy.copy_from_slice(bytes))
-            }
+            unsafe { dealloc(bytes.as_ptr().cast(), layout(bytes.len())) }
         }
     }
 }
@@ -153,14 +145,13 @@ mod tests {
     use alloc::rc::Rc;
 
     #[test]
-    fn bytes_keep_their_tag_in_a_copy() {
-        for text in [&b""[..], b"bytes"] {
-            let first = Thin::<u64>::bytes(7, text.len() as u16, |to| to.copy_from_slice(text));
-            let mut second = first.clone();
-            drop(first);
-            assert!(second.get_mut().is_none());
-            let found = second.get().unwrap_err();
-            assert_eq!((found.tag, found.bytes), (7, text));
+    fn bytes_keep_their_tag() {
+        for text in [&b""[..], b"bytes", &[7; 1023]] {
+            let mut thin =
+                Thin::<u64>::bytes(63, text.len(), |to| to.copy_from_slice(text)).unwrap();
+            assert!(thin.get_mut().is_none());
+            let found = thin.get().unwrap_err();
+            assert_eq!((found.tag, found.bytes), (63, text));
         }
         let empty = Thin::<u64>::EMPTY;
         assert_eq!(empty.get().unwrap_err().bytes, b"");
@@ -169,10 +160,9 @@ mod tests {
     #[test]
     fn a_boxed_value_is_dropped_once() {
         let value = Rc::new(());
-        let mut first = Thin::boxed(Rc::clone(&value));
-        let second = first.clone();
-        assert_eq!(Rc::strong_count(first.get_mut().unwrap()), 3);
-        drop((first, second));
+        let mut thin = Thin::boxed(Rc::clone(&value));
+        assert_eq!(Rc::strong_count(thin.get_mut().unwrap()), 2);
+        drop(thin);
         assert_eq!(Rc::strong_count(&value), 1);
     }
 }

@@ -1,6 +1,7 @@
 //! Requests that Redis logs and replicates, and that kevy has no command for, or whose command does not say everything.
 
 use crate::keyspace::Entry;
+use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
 use crate::value::stream::{Entries, Group, Stream, StreamId};
 use crate::value::{Collection, EncodingLimits, Hash};
@@ -10,7 +11,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
-use kevy_proto::time::Now;
+use kevy_proto::time::{Now, UnixMillis};
 
 /// The commands that write the types which Redis has without further modules.
 const WRITERS: [(&str, &[&str]); 2] = [
@@ -30,7 +31,8 @@ const WRITERS: [(&str, &[&str]); 2] = [
 ];
 
 /// How long a source normally takes at most to remove an expired field and to propagate that.
-const FIELD_REMOVAL_MS: i64 = 2000;
+#[doc(hidden)]
+pub const FIELD_REMOVAL_MS: i64 = 2000;
 
 fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
@@ -127,7 +129,8 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
 ///
 /// Redis skips such fields but propagates the whole request. The field with the latest deadline was alive, or nothing would have
 /// been propagated. So was probably a field whose deadline is long past: this copy lags, or the source would have removed it. If
-/// such a field had expired after all, its `HDEL` is still to come.
+/// such a field had expired after all, its `HDEL` is still to come. If none comes for a field that this leaves out, see
+/// [`with_fields_due_by`].
 #[doc(hidden)]
 pub fn without_expired_fields(
     keyspace: &mut Keyspace,
@@ -135,11 +138,7 @@ pub fn without_expired_fields(
     args: Args<'_>,
     effects: &mut Effects,
 ) -> Option<RequestBuffer> {
-    let (key, names) = (args.get(1)?, args.skip(4));
-    let Entry::Object(object) = keyspace.held(key)? else {
-        return None;
-    };
-    let hash = Hash::view(object.value())?;
+    let (hash, names) = (hash_at(keyspace, args.get(1)?)?, args.skip(4));
     let deadline_of = |name: &[u8]| hash.get(name, i64::MIN)?.deadline;
     let latest = names.iter().filter_map(deadline_of).max()?;
     let expired = now.unix.0.saturating_sub(FIELD_REMOVAL_MS)..now.unix.0.min(latest);
@@ -149,9 +148,66 @@ pub fn without_expired_fields(
         return None;
     }
     effects.note_ambiguity();
-    let count = kept.len().to_string();
+    Some(with_fields(args, &kept))
+}
+
+/// An `HPERSIST` with only those of its fields that are still here with a deadline before `arrival`, if there are any.
+///
+/// Some time after its arrival these are the fields that [`without_expired_fields`] has left out wrongly: the primary has not
+/// removed them, so they were alive there.
+#[doc(hidden)]
+pub fn with_fields_due_by(
+    keyspace: &Keyspace,
+    arrival: UnixMillis,
+    args: Args<'_>,
+) -> Option<RequestBuffer> {
+    let hash = hash_at(keyspace, args.get(1)?)?;
+    let is_due = |name: &&[u8]| {
+        hash.get(name, i64::MIN)
+            .is_some_and(|field| field.is_due(arrival.0))
+    };
+    let due: Vec<&[u8]> = args.skip(4).iter().filter(is_due).collect();
+    (!due.is_empty()).then(|| with_fields(args, &due))
+}
+
+fn hash_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<&'a Hash> {
+    match keyspace.held(key)? {
+        Entry::Object(object) => Hash::view(object.value()),
+        Entry::String(_) => None,
+    }
+}
+
+fn with_fields(args: Args<'_>, names: &[&[u8]]) -> RequestBuffer {
+    let count = names.len().to_string();
     let head = args.iter().take(3).chain([count.as_bytes()]);
-    Some(RequestBuffer::from_slices(head.chain(kept)))
+    RequestBuffer::from_slices(head.chain(names.iter().copied()))
+}
+
+/// Whether a Redis of this version lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added. It propagates the request
+/// as it was given.
+#[doc(hidden)]
+pub fn limits_entries_read(version: &[u8]) -> bool {
+    let major = version.split(|byte| *byte == b'.').next();
+    matches!(major.and_then(parse_i64), Some(8..))
+}
+
+/// An `XGROUP CREATE` or `SETID` with the `ENTRIESREAD` that [such a Redis](limits_entries_read) has made of it.
+#[doc(hidden)]
+pub fn with_entries_read_limited(keyspace: &Keyspace, args: Args<'_>) -> Option<RequestBuffer> {
+    if !is(args.at(0), "XGROUP") {
+        return None;
+    }
+    let value_at = (5..args.len()).rfind(|at| is(args.at(*at), "ENTRIESREAD"))? + 1;
+    let read = parse_i64(args.get(value_at)?)?;
+    let added = match keyspace.held(args.at(2)) {
+        Some(Entry::Object(object)) => Stream::view(object.value())?.entries().added(),
+        Some(Entry::String(_)) | None => 0,
+    };
+    let limited = read.min(added).to_string();
+    let head = args.iter().take(value_at).chain([limited.as_bytes()]);
+    Some(RequestBuffer::from_slices(
+        head.chain(args.iter().skip(value_at + 1)),
+    ))
 }
 
 fn id_of(text: &str) -> Option<StreamId> {
@@ -268,7 +324,6 @@ impl Nack {
 mod tests {
     use super::*;
     use crate::value::hash::Field;
-    use kevy_proto::time::UnixMillis;
 
     /// What is left at 10 s of an `HPERSIST` of fields that are named after their deadlines.
     fn persisted(deadlines: &[i64]) -> Option<String> {

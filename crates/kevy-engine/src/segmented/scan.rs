@@ -35,27 +35,7 @@ impl<E: Keyed> SegmentedTable<E> {
     /// The entries from position `from` to the end of its segment, sorted, and the position after the segment.
     pub(crate) fn segment_from(&self, from: u64) -> (Vec<(u64, &E)>, u64) {
         let (entries, after) = self.segment_at(from);
-        (self.in_order(entries, from), after)
-    }
-
-    /// The same, of the entries that are selected. The keys of the others are not read.
-    pub(crate) fn selected_from(
-        &self,
-        from: u64,
-        mut selects: impl FnMut(&E) -> bool,
-    ) -> (Vec<(u64, &E)>, u64) {
-        let (entries, after) = self.segment_at(from);
-        let selected: Vec<&E> = entries.iter().filter(|entry| selects(entry)).collect();
-        (self.in_order(selected.iter().copied(), from), after)
-    }
-
-    fn in_order<'a>(
-        &self,
-        entries: impl IntoIterator<Item = &'a E, IntoIter: Clone + ExactSizeIterator>,
-        from: u64,
-    ) -> Vec<(u64, &'a E)> {
-        let entries = entries.into_iter();
-        let mut ahead = entries.clone().skip(KEYS_AHEAD);
+        let mut ahead = entries.iter().skip(KEYS_AHEAD);
         let mut here = Vec::with_capacity(entries.len());
         for entry in entries {
             if let Some(later) = ahead.next() {
@@ -67,7 +47,7 @@ impl<E: Keyed> SegmentedTable<E> {
             }
         }
         here.sort_unstable_by_key(|(position, _)| *position);
-        here
+        (here, after)
     }
 }
 

@@ -9,7 +9,8 @@
 //! after a split, and sizes that no allocator class fits): that took 142 bytes per key where this takes 118.
 
 use super::{KEYS_AHEAD, Keyed};
-use crate::keyspace::allocated;
+use crate::heap::{grow, shrink};
+use crate::mover::Mover;
 use crate::raw::prefetch;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -35,9 +36,11 @@ const REMOVED: u16 = u16::MAX - 1;
 #[derive(Clone, Debug)]
 pub(super) struct Segment<E> {
     /// Bits of the hash that all entries share.
-    pub(super) depth: u32,
+    depth: u16,
+    /// The first 32 bits of a hash that belongs here, which lead to the segment's place in the directory.
+    prefix: u32,
     /// Slots that are `REMOVED`.
-    removed: u32,
+    removed: u16,
     /// Invariant: a power of two, and at least one slot is `FREE`.
     index: Box<[u16]>,
     /// Invariant: the first `SEGMENT_ENTRIES` are in the index. More only if the table may not split any more (nobody can
@@ -46,21 +49,37 @@ pub(super) struct Segment<E> {
 }
 
 impl<E: Keyed> Segment<E> {
-    /// An empty segment.
-    pub(super) fn new(depth: u32) -> Self {
-        Self::with_entries(depth, Vec::new(), &FixedState::with_seed(0))
+    /// An empty segment for all hashes.
+    pub(super) fn new() -> Self {
+        Self::with_entries((0, 0), Vec::new(), &FixedState::with_seed(0))
     }
 
-    /// A segment of `entries`.
-    pub(super) fn with_entries(depth: u32, entries: Vec<E>, hasher: &FixedState) -> Self {
+    /// A segment of `entries`, for the hashes that share their first `depth` bits with `hash`.
+    pub(super) fn with_entries(
+        (depth, hash): (u32, u64),
+        entries: Vec<E>,
+        hasher: &FixedState,
+    ) -> Self {
         let mut segment = Self {
-            depth,
+            depth: depth as u16,
+            prefix: (hash >> u32::BITS) as u32,
             removed: 0,
             index: Box::default(),
             entries,
         };
         segment.rebuild(hasher);
         segment
+    }
+
+    /// Bits of the hash that all entries share.
+    #[inline]
+    pub(super) fn depth(&self) -> u32 {
+        self.depth.into()
+    }
+
+    /// A hash that belongs here.
+    pub(super) fn some_hash(&self) -> u64 {
+        u64::from(self.prefix) << u32::BITS
     }
 
     /// Number of entries.
@@ -73,6 +92,16 @@ impl<E: Keyed> Segment<E> {
         &self.entries
     }
 
+    /// Moves its two allocations, and returns the entries. Their keys must stay.
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) -> &mut [E]
+    where
+        E: 'static,
+    {
+        mover.move_slice(&mut self.index);
+        mover.move_vec(&mut self.entries);
+        &mut self.entries
+    }
+
     /// Takes all entries out; the segment must not be used any more.
     pub(super) fn take_entries(&mut self) -> Vec<E> {
         core::mem::take(&mut self.entries)
@@ -81,6 +110,7 @@ impl<E: Keyed> Segment<E> {
     /// Bytes of the segment without what its entries point to.
     #[cfg(test)]
     pub(super) fn overhead_bytes(&self) -> usize {
+        use crate::heap::allocated;
         allocated(self.index.len() * size_of::<u16>())
             + allocated(self.entries.capacity() * size_of::<E>())
     }
@@ -142,10 +172,7 @@ impl<E: Keyed> Segment<E> {
     /// Adds an entry and returns its position. Needs room, unless the table may neither split nor rebuild.
     pub(super) fn insert(&mut self, hash: u64, entry: E) -> usize {
         let position = self.entries.len();
-        if position == self.entries.capacity() {
-            self.entries
-                .reserve_exact(fitting::<E>(position + 1) - position);
-        }
+        grow(&mut self.entries, 1);
         self.entries.push(entry);
         if position < SEGMENT_ENTRIES {
             self.link(hash, position);
@@ -193,15 +220,15 @@ impl<E: Keyed> Segment<E> {
         }
     }
 
-    /// Gives memory back if much is unused; says whether it moved the entries.
+    /// Gives memory back if much is unused; says whether it rebuilt the index.
+    #[inline]
     pub(super) fn shrink(&mut self, hasher: &FixedState) -> bool {
-        let fits = fitting::<E>(self.entries.len() + 1);
-        if self.entries.capacity() <= 2 * fits {
-            return false;
+        let is_sparse =
+            shrink(&mut self.entries) && self.index.len() > LEAST_BUCKETS.max(4 * self.len());
+        if is_sparse {
+            self.rebuild(hasher);
         }
-        self.entries.shrink_to(fits);
-        self.rebuild(hasher);
-        true
+        is_sparse
     }
 
     fn link(&mut self, hash: u64, position: usize) {
@@ -210,7 +237,7 @@ impl<E: Keyed> Segment<E> {
         while self.index[at] < REMOVED {
             at = (at + 1) & mask;
         }
-        self.removed -= u32::from(self.index[at] == REMOVED);
+        self.removed -= u16::from(self.index[at] == REMOVED);
         self.index[at] = tag(hash) | position as u16;
     }
 
@@ -274,13 +301,37 @@ fn tag(hash: u64) -> u16 {
     (hash >> 16) as u16 & !POSITION_MASK
 }
 
-fn most_entries(buckets: usize) -> usize {
-    buckets / 8 * 7
+/// The bits of a hash that lead to its entry: those that a directory reads, and those that a segment does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint {
+    /// The first [`Fingerprint::HIGH_BITS`] bits. They name one segment in a table of up to 60 million entries.
+    pub(crate) high: u32,
+    /// The tag and the home.
+    pub(crate) low: u16,
 }
 
-/// The number of entries that an allocation for `count` entries holds anyway, by the allocator's size classes.
-fn fitting<E>(count: usize) -> usize {
-    allocated(count * size_of::<E>()) / size_of::<E>()
+impl Fingerprint {
+    pub(crate) const HIGH_BITS: u32 = 18;
+
+    #[inline]
+    pub(crate) fn of(hash: u64) -> Self {
+        let high = (hash >> (u64::BITS - Self::HIGH_BITS)) as u32;
+        let low = tag(hash) | (home(hash) % SEGMENT_BUCKETS) as u16;
+        Self { high, low }
+    }
+
+    /// The lowest hash with this fingerprint.
+    #[inline]
+    pub(super) fn lowest_hash(self) -> u64 {
+        let (tag, home) = (self.low & !POSITION_MASK, self.low & POSITION_MASK);
+        u64::from(self.high) << (u64::BITS - Self::HIGH_BITS)
+            | u64::from(tag) << 16
+            | u64::from(home)
+    }
+}
+
+fn most_entries(buckets: usize) -> usize {
+    buckets / 8 * 7
 }
 
 #[cfg(test)]
@@ -302,7 +353,7 @@ mod tests {
         fn new() -> Self {
             Self {
                 hasher: FixedState::with_seed(1),
-                segment: Segment::new(0),
+                segment: Segment::new(),
                 held: BTreeSet::new(),
             }
         }
@@ -355,6 +406,6 @@ mod tests {
         assert_eq!(filled.segment.len(), 0);
         assert!(filled.segment.removed < 200);
         assert!(filled.segment.shrink(&filled.hasher));
-        assert_eq!(filled.segment.overhead_bytes(), 16 + 16);
+        assert_eq!(filled.segment.overhead_bytes(), 16);
     }
 }

@@ -1,7 +1,7 @@
 //! Hash: fields with values, and for each field perhaps a deadline of its own.
 //!
-//! A small hash is one allocation that is searched from its start ([`packed`]); a large one is a table ([`large`]). A small
-//! hash becomes large at Redis's limits and stays so.
+//! A small hash is one allocation that is searched from its start ([`packed`]); a large one is a table ([`large`]). Beyond
+//! Redis's limits a hash reports the large encoding for good, but [`stays_compact`] while it has few fields.
 //!
 //! A field whose deadline has passed is hidden: every reader says what time it is by its clock (`now_ms`, Unix
 //! milliseconds; see [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)), and what is due then does not exist for
@@ -14,9 +14,11 @@ mod packed;
 pub use field::{Field, LATEST_DEADLINE_MS};
 
 use super::capture::Capturable;
-use super::{Collection, EncodingLimits};
+use super::{Collection, EncodingLimits, becomes_compact, stays_compact};
 use crate::Effects;
+use crate::deadline_index::RECORD_BYTES;
 use crate::keyspace::{Encoding, Value};
+use crate::mover::Mover;
 use crate::segmented::draw_to_front;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -85,23 +87,33 @@ impl Hash {
             Form::Packed(packed) => packed.set(field),
             Form::Large(large) => large.set(field),
         };
-        if let Form::Packed(packed) = &self.0
-            && packed.len() > limits.hash_max_listpack_entries
-        {
-            self.enlarge(limits);
+        if let Form::Packed(packed) = &self.0 {
+            let (len, most_len) = (packed.len(), limits.hash_max_listpack_entries);
+            if len > most_len
+                || (packed.is_outgrown() && !stays_compact(len, packed.len_bytes(), most_len))
+            {
+                self.enlarge(limits);
+            }
         }
         is_new || hidden
     }
 
-    /// Makes the hash large if any of `strings` is too long for a small one.
+    /// Gives the hash the large encoding if any of `strings` is too long for a small one.
+    #[inline]
     pub fn fit<'a>(
         &mut self,
         strings: impl IntoIterator<Item = &'a [u8]>,
         limits: &EncodingLimits,
     ) {
-        let is_long = |string: &[u8]| string.len() > limits.hash_max_listpack_value;
-        if matches!(self.0, Form::Packed(_)) && strings.into_iter().any(is_long) {
-            self.enlarge(limits);
+        let Form::Packed(packed) = &mut self.0 else {
+            return;
+        };
+        let longest = strings.into_iter().map(<[u8]>::len).max().unwrap_or(0);
+        if longest > limits.hash_max_listpack_value {
+            packed.set_outgrown();
+            if !stays_compact(packed.len(), longest, limits.hash_max_listpack_entries) {
+                self.enlarge(limits);
+            }
         }
     }
 
@@ -209,6 +221,16 @@ impl Hash {
         }
     }
 
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match &mut self.0 {
+            Form::Packed(packed) => packed.relocate(mover),
+            Form::Large(large) => {
+                mover.move_box(large);
+                large.relocate(mover);
+            }
+        }
+    }
+
     /// Whether any field's time has come.
     fn has_due(&self, now_ms: i64) -> bool {
         self.next_deadline().is_some_and(|first| now_ms > first)
@@ -256,18 +278,38 @@ impl Collection for Hash {
 
     fn encoding(&self) -> Encoding {
         match &self.0 {
-            Form::Packed(_) => Encoding::Listpack,
-            Form::Large(_) => Encoding::Hashtable,
+            Form::Packed(packed) if !packed.is_outgrown() => Encoding::Listpack,
+            Form::Packed(_) | Form::Large(_) => Encoding::Hashtable,
         }
     }
 
     fn heap_bytes(&self) -> usize {
-        match &self.0 {
-            Form::Packed(packed) => packed.len_bytes(),
-            Form::Large(large) => large.heap_bytes(),
+        let (bytes, has_deadlines) = match &self.0 {
+            Form::Packed(packed) => (packed.heap_bytes(), packed.has_deadlines()),
+            Form::Large(large) => (large.heap_bytes(), large.next_deadline().is_some()),
+        };
+        // The keyspace keeps a record of the earliest deadline.
+        bytes + usize::from(has_deadlines) * RECORD_BYTES
+    }
+
+    #[inline]
+    fn shrink_to_fit(&mut self, limits: &EncodingLimits) {
+        if let Form::Large(large) = &mut self.0
+            && becomes_compact(
+                large.len(),
+                || large.fields_bytes(),
+                limits.hash_max_listpack_entries,
+            )
+            && !large.is_captured()
+        {
+            let mut packed = Packed::default();
+            large.iter().for_each(|field| _ = packed.set(field));
+            packed.set_outgrown();
+            self.0 = Form::Packed(packed);
         }
     }
 
+    #[inline]
     fn next_deadline(&self) -> Option<i64> {
         match &self.0 {
             Form::Packed(packed) => packed.next_deadline(),

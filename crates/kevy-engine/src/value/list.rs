@@ -15,7 +15,9 @@ use super::batch::emit_in_batches;
 use super::capture::Capturable;
 use super::{Collection, EncodingLimits};
 use crate::Effects;
+use crate::heap::allocated;
 use crate::keyspace::{Encoding, Value};
+use crate::mover::Mover;
 use crate::raw::Thin;
 use alloc::boxed::Box;
 use chunks::Chunks;
@@ -33,7 +35,7 @@ pub enum End {
 }
 
 /// A list.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct List {
     /// One word, because a list has an allocation to itself.
     form: Thin<Pieces>,
@@ -54,6 +56,27 @@ impl Default for List {
     fn default() -> Self {
         Self { form: Thin::EMPTY }
     }
+}
+
+impl Clone for List {
+    fn clone(&self) -> Self {
+        let form = match self.form() {
+            Form::Tiny(tiny) => form_of_few(tiny.iter()),
+            Form::Pieces(pieces) => Thin::boxed(pieces.clone()),
+        };
+        Self { form }
+    }
+}
+
+/// The form for elements that are few and short.
+fn form_of_few<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Thin<Pieces> {
+    Tiny::of(elements.clone()).unwrap_or_else(|| small_form(elements))
+}
+
+fn small_form<'a>(elements: impl Iterator<Item = &'a [u8]>) -> Thin<Pieces> {
+    let mut packed = Packed::default();
+    elements.for_each(|element| packed.push_back(element));
+    Thin::boxed(Pieces::Small(packed))
 }
 
 impl List {
@@ -223,6 +246,29 @@ impl List {
         Some(self.chunks_mut()?)
     }
 
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        let Some(pieces) = self.form.get_mut() else {
+            if let Form::Tiny(tiny) = self.form()
+                && mover.wants(tiny.0.bytes)
+                && let Some(copy) = Tiny::of(tiny.iter())
+            {
+                mover.replace(&mut self.form, copy);
+            }
+            return;
+        };
+        match pieces {
+            Pieces::Small(packed) => packed.relocate(mover),
+            Pieces::Large(chunks) => {
+                mover.move_box(chunks);
+                chunks.relocate(mover);
+            }
+        }
+        if mover.wants(pieces) {
+            let new = core::mem::replace(pieces, Pieces::Small(Packed::default()));
+            mover.replace(&mut self.form, Thin::boxed(new));
+        }
+    }
+
     #[inline]
     fn form(&self) -> Form<'_> {
         match self.form.get() {
@@ -239,7 +285,7 @@ impl List {
         };
         if let Form::Tiny(tiny) = self.form() {
             let kept = tiny.iter().skip(if first == 0 { count } else { 0 });
-            self.form = Tiny::of(kept.take(tiny.len() - count));
+            self.form = form_of_few(kept.take(tiny.len() - count));
             return;
         }
         match self.pieces_mut() {
@@ -283,9 +329,7 @@ impl List {
     #[inline]
     fn pieces_mut(&mut self) -> &mut Pieces {
         if let Form::Tiny(tiny) = self.form() {
-            let mut packed = Packed::default();
-            tiny.iter().for_each(|element| packed.push_back(element));
-            self.form = Thin::boxed(Pieces::Small(packed));
+            self.form = small_form(tiny.iter());
         }
         self.form.get_mut().expect("it was just converted")
     }
@@ -388,10 +432,12 @@ impl Collection for List {
         let form = match self.form() {
             Form::Tiny(tiny) => tiny.heap_bytes(),
             Form::Pieces(pieces) => {
-                size_of::<Pieces>()
+                allocated(size_of::<Pieces>())
                     + match pieces {
                         Pieces::Small(packed) => packed.heap_bytes(),
-                        Pieces::Large(chunks) => size_of::<Chunks>() + chunks.heap_bytes(),
+                        Pieces::Large(chunks) => {
+                            allocated(size_of::<Chunks>()) + chunks.heap_bytes()
+                        }
                     }
             }
         };

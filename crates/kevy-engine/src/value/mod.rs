@@ -50,8 +50,30 @@ pub trait Collection: Sized {
         None
     }
 
+    /// Takes its compact form again if few elements are left. The keyspace calls this after each change.
+    #[doc(hidden)]
+    #[inline]
+    fn shrink_to_fit(&mut self, _limits: &EncodingLimits) {}
+
     /// Emits canonical requests that rebuild it under `key`, which holds nothing then.
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects);
+}
+
+/// A hash, set or sorted set that has outgrown Redis's compact encoding reports the large one for good. But a table costs hundreds
+/// of bytes, so it is still stored compactly up to so many elements and bytes.
+const OUTGROWN_ELEMENTS: usize = 32;
+const OUTGROWN_BYTES: usize = 8192;
+
+/// Whether an outgrown collection stays compact. `most_len` is its limit of elements in the settings.
+#[inline]
+fn stays_compact(len: usize, bytes: usize, most_len: usize) -> bool {
+    len <= OUTGROWN_ELEMENTS.min(most_len) && bytes <= OUTGROWN_BYTES
+}
+
+/// Whether a table becomes compact again. The distance from [`stays_compact`] keeps it from changing back and forth.
+#[inline]
+fn becomes_compact(len: usize, bytes: impl FnOnce() -> usize, most_len: usize) -> bool {
+    len <= OUTGROWN_ELEMENTS / 4 && 4 * len <= most_len && stays_compact(0, 2 * bytes(), most_len)
 }
 
 /// Up to which sizes collections are stored compactly: Redis's directives of the same names, with its defaults.

@@ -1,8 +1,8 @@
 //! Sets: members without order, each once.
 //!
 //! As in Redis 7.2 a small set is one allocation: integers in order ([`ints`]), or strings one behind the other
-//! ([`strings`]). A large one is a table ([`large`]). A set moves on to the next form when it outgrows the one it has, and
-//! never back.
+//! ([`strings`]). A large one is a table ([`large`]). A set reports the next encoding when it outgrows the one it has, and
+//! never goes back, but it [`stays_compact`] while it has few members.
 
 mod ints;
 mod large;
@@ -15,10 +15,12 @@ pub use member::Member;
 
 use super::batch::emit_in_batches;
 use super::capture::Capturable;
-use super::{Collection, EncodingLimits};
+use super::{Collection, EncodingLimits, becomes_compact, stays_compact};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
+use crate::mover::Mover;
 use crate::number::parse_i64;
+use crate::raw::CompactBytes;
 use crate::segmented::draw_to_front;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,9 +38,11 @@ pub struct Set {
 #[derive(Clone, Debug)]
 enum Form {
     /// [`Ints`] or [`Strings`], by the first byte; nothing at all for the empty set.
-    Small(Box<[u8]>),
+    Small(SmallBytes),
     Large(Box<Large>),
 }
+
+type SmallBytes = CompactBytes<14>;
 
 /// A set as it is stored.
 enum View<'a> {
@@ -50,7 +54,7 @@ enum View<'a> {
 impl Default for Set {
     fn default() -> Self {
         Self {
-            form: Form::Small(Box::default()),
+            form: Form::Small(SmallBytes::default()),
         }
     }
 }
@@ -106,15 +110,21 @@ impl Set {
                 None => self.add_string_to_ints(member, limits),
             },
             Form::Small(bytes) => {
-                if Strings::of(bytes).find(member).is_some() {
-                    return false;
+                let is_new = Strings::of(bytes).find(member).is_none();
+                if is_new {
+                    self.add_string(member, limits);
                 }
-                if may_be_string(member, Strings::of(bytes).len(), limits) {
-                    strings::push(bytes, member);
-                    return true;
-                }
-                self.enlarge(limits);
-                self.add(member, limits)
+                is_new
+            }
+        }
+    }
+
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match &mut self.form {
+            Form::Small(bytes) => mover.move_bytes(bytes),
+            Form::Large(large) => {
+                mover.move_box(large);
+                large.relocate(mover);
             }
         }
     }
@@ -191,19 +201,35 @@ impl Set {
     }
 
     fn add_first(&mut self, member: &[u8], limits: &EncodingLimits) {
-        let mut bytes = Box::default();
         match parse_i64(member) {
             Some(number) if limits.set_max_intset_entries > 0 => {
-                ints::add(&mut bytes, number);
+                _ = self.add_number(number, limits);
             }
-            _ if may_be_string(member, 0, limits) => strings::push(&mut bytes, member),
-            _ => {
-                self.enlarge(limits);
-                self.add(member, limits);
+            Some(_) | None => self.add_string(member, limits),
+        }
+    }
+
+    /// Adds a new member to a set that is empty or holds [`Strings`].
+    fn add_string(&mut self, member: &[u8], limits: &EncodingLimits) {
+        if let Form::Small(bytes) = &mut self.form {
+            let len = Strings::of(bytes).len();
+            let is_outgrown = strings::is_outgrown(bytes) || !may_be_string(member, len, limits);
+            if !is_outgrown
+                || stays_compact(
+                    len + 1,
+                    bytes.len() + member.len(),
+                    limits.set_max_listpack_entries,
+                )
+            {
+                strings::push(bytes, member);
+                if is_outgrown {
+                    strings::set_outgrown(bytes);
+                }
                 return;
             }
         }
-        self.form = Form::Small(bytes);
+        self.enlarge(limits);
+        self.add(member, limits);
     }
 
     fn add_number(&mut self, number: i64, limits: &EncodingLimits) -> bool {
@@ -224,16 +250,23 @@ impl Set {
         let numbers_fit = self
             .iter()
             .all(|number| number.len() <= limits.set_max_listpack_value);
-        if numbers_fit && may_be_string(member, self.len(), limits) {
-            let mut bytes = Box::default();
-            self.iter()
-                .for_each(|number| strings::push(&mut bytes, &number));
-            strings::push(&mut bytes, member);
-            self.form = Form::Small(bytes);
-            return true;
+        if self.len() >= limits.set_max_listpack_entries.min(strings::MOST) {
+            self.enlarge(limits);
+            return self.add(member, limits);
         }
-        self.enlarge(limits);
-        self.add(member, limits)
+        self.make_strings(!numbers_fit);
+        self.add_string(member, limits);
+        true
+    }
+
+    fn make_strings(&mut self, is_outgrown: bool) {
+        let mut bytes = SmallBytes::default();
+        self.iter()
+            .for_each(|member| strings::push(&mut bytes, &member));
+        if is_outgrown {
+            strings::set_outgrown(&mut bytes);
+        }
+        self.form = Form::Small(bytes);
     }
 
     /// Makes a small set large.
@@ -278,16 +311,30 @@ impl Collection for Set {
     }
 
     fn encoding(&self) -> Encoding {
-        match self.view() {
-            View::Ints(_) => Encoding::Intset,
-            View::Strings(_) => Encoding::Listpack,
-            View::Large(_) => Encoding::Hashtable,
+        match &self.form {
+            Form::Small(bytes) if Ints::are_in(bytes) => Encoding::Intset,
+            Form::Small(bytes) if !strings::is_outgrown(bytes) => Encoding::Listpack,
+            Form::Small(_) | Form::Large(_) => Encoding::Hashtable,
+        }
+    }
+
+    #[inline]
+    fn shrink_to_fit(&mut self, limits: &EncodingLimits) {
+        if let Form::Large(large) = &mut self.form
+            && becomes_compact(
+                large.len(),
+                || large.member_bytes(),
+                limits.set_max_listpack_entries,
+            )
+            && !large.is_captured()
+        {
+            self.make_strings(true);
         }
     }
 
     fn heap_bytes(&self) -> usize {
         match &self.form {
-            Form::Small(bytes) => bytes.len(),
+            Form::Small(bytes) => bytes.heap_bytes(),
             Form::Large(large) => large.heap_bytes(),
         }
     }

@@ -24,17 +24,24 @@ pub use id::{IdText, StreamId};
 
 use super::Collection;
 use crate::Effects;
+use crate::heap::allocated;
 use crate::keyspace::{Encoding, Value};
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
+use crate::sorted_map::SortedMap;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use kevy_proto::resp::ErrorReply;
+
+/// The name of a group or a consumer.
+type Name = CompactBytes<15>;
+type Groups = SortedMap<Name, Box<Group>>;
 
 /// A stream.
 #[derive(Clone, Debug, Default)]
 pub struct Stream {
     entries: Entries,
-    groups: BTreeMap<Box<[u8]>, Box<Group>>,
+    groups: Groups,
     group_bytes: usize,
 }
 
@@ -58,10 +65,16 @@ impl Stream {
     }
 
     /// The groups, by name.
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "the map has as many items as it says"
+    )]
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        self.groups
+        let mut groups = self
+            .groups
             .iter()
-            .map(|(name, group)| (&name[..], &**group))
+            .map(|(name, group)| (&name[..], &**group));
+        (0..self.groups.len()).map(move |_| groups.next().expect("they were counted"))
     }
 
     /// The group with this name.
@@ -71,10 +84,10 @@ impl Stream {
 
     /// Adds a group; says whether its name was free.
     pub fn create_group(&mut self, name: &[u8], group: Group) -> bool {
-        let free = !self.groups.contains_key(name);
+        let free = self.groups.get(name).is_none();
         if free {
             self.group_bytes += group_bytes(name, &group);
-            self.groups.insert(Box::from(name), Box::new(group));
+            self.groups.insert(name.into(), Box::new(group));
         }
         free
     }
@@ -99,7 +112,7 @@ impl Stream {
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
         let before = group.heap_bytes();
-        group.replaced = self.entries.capture.is_active().then(Vec::new);
+        group.replaced = self.entries.capture.is_active().then(Box::default);
         let result = change(&self.entries, group);
         if let Some(replaced) = group.replaced.take() {
             for capture in self.entries.capture.all() {
@@ -112,8 +125,8 @@ impl Stream {
 
     /// Whether a group has yet to read or to acknowledge the entry `id`.
     pub(crate) fn is_needed(&self, id: StreamId) -> bool {
-        let mut groups = self.groups.values();
-        groups.any(|group| id > group.last_id || group.pending(id).is_some())
+        let mut groups = self.groups.iter();
+        groups.any(|(_, group)| id > group.last_id || group.pending(id).is_some())
     }
 
     /// Lets `ids` pend in no group any more; shows each group in which some did, and which.
@@ -122,7 +135,7 @@ impl Stream {
         ids: &[StreamId],
         mut see: impl FnMut(&[u8], Vec<StreamId>),
     ) {
-        for (name, group) in &mut self.groups {
+        for (name, group) in self.groups.iter_mut() {
             let before = group.heap_bytes();
             let released: Vec<_> = ids
                 .iter()
@@ -134,6 +147,17 @@ impl Stream {
                 see(name, released);
             }
         }
+    }
+
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.entries.relocate(mover);
+        self.groups.relocate(mover, |mover, (name, group)| {
+            mover.move_bytes(name);
+            mover.move_box(group);
+        });
+        self.groups
+            .iter_mut()
+            .for_each(|(_, group)| group.relocate(mover));
     }
 
     /// `XSETID`: says that the stream's last id is `last_id`, and perhaps how many entries were added and which was the
@@ -230,16 +254,7 @@ impl Group {
 }
 
 fn group_bytes(name: &[u8], group: &Group) -> usize {
-    name.len() + size_of::<Group>() + group.heap_bytes()
-}
-
-/// What a B-tree of `len` entries takes: filled in ascending order its nodes are half full, but there is a whole one.
-fn tree_bytes(len: usize, entry_bytes: usize) -> usize {
-    const NODE_ENTRIES: usize = 11;
-    if len == 0 {
-        return 0;
-    }
-    (2 * len).max(NODE_ENTRIES) * entry_bytes
+    Name::from(name).heap_bytes() + allocated(size_of::<Group>()) + group.heap_bytes()
 }
 
 impl Collection for Stream {
@@ -272,10 +287,10 @@ impl Collection for Stream {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Self>()
+        allocated(size_of::<Self>())
             + self.entries.heap_bytes()
             + self.group_bytes
-            + tree_bytes(self.groups.len(), size_of::<(Box<[u8]>, Box<Group>)>())
+            + self.groups.heap_bytes()
     }
 
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects) {

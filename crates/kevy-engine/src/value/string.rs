@@ -2,7 +2,8 @@
 
 use super::capture::{AnyCapture, Capturable, Capture, CaptureState, Piece, Reader};
 use crate::Effects;
-use crate::keyspace::allocated;
+use crate::heap::allocated;
+use crate::mover::Mover;
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -75,6 +76,17 @@ impl LongString {
     /// The bytes, which are copied if a reply shares them, and who must be told before they change.
     pub(crate) fn edit(&mut self) -> (&mut Vec<u8>, &mut StringCaptures) {
         (Arc::make_mut(&mut self.bytes), &mut self.captures)
+    }
+
+    /// Moves those of its allocations that lie on sparse pages, unless a reply shares them.
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        if let Some(bytes) = Arc::get_mut(&mut self.bytes) {
+            mover.move_vec(bytes);
+            if mover.wants(bytes) {
+                let new = Arc::new(core::mem::take(bytes));
+                mover.replace(&mut self.bytes, new);
+            }
+        }
     }
 
     /// What its allocations cost.

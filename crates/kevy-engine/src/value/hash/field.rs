@@ -1,12 +1,14 @@
 //! One field as bytes.
 //!
 //! ```text
-//! [length of name * 2 + has deadline: varint][length of value: varint][deadline: 8, if it has one][name][value]
+//! [length of name * 4 + has deadline * 2: varint][length of value: varint][deadline: 8, if it has one][name][value]
+//! [length of value * 16 + length of name * 2 + 1: 1][name][value]     if they are that short, and there is no deadline
 //! ```
 
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use crate::segmented::Keyed;
 use crate::varint::{push_varint, read_varint, varint_len};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// Bytes of a deadline.
@@ -33,14 +35,25 @@ impl<'a> Field<'a> {
         self.deadline.is_some_and(|deadline| now_ms > deadline)
     }
 
+    /// The one byte that says both lengths, if one can.
+    #[inline]
+    fn short_head(self) -> Option<u8> {
+        let (name, value) = (self.name.len(), self.value.len());
+        (name < 8 && value < 16 && self.deadline.is_none())
+            .then_some((value << 4 | name << 1 | 1) as u8)
+    }
+
     /// Bytes it takes.
     pub(super) fn len_bytes(self) -> usize {
+        if self.short_head().is_some() {
+            return 1 + self.name.len() + self.value.len();
+        }
         let deadline = if self.deadline.is_some() {
             DEADLINE_BYTES
         } else {
             0
         };
-        varint_len(self.name.len() << 1)
+        varint_len(self.name.len() << 2)
             + varint_len(self.value.len())
             + deadline
             + self.name.len()
@@ -49,16 +62,26 @@ impl<'a> Field<'a> {
 
     /// Appends it to `bytes`.
     pub(super) fn push(self, bytes: &mut Vec<u8>) {
-        push_varint(
-            bytes,
-            self.name.len() << 1 | usize::from(self.deadline.is_some()),
-        );
-        push_varint(bytes, self.value.len());
+        if let Some(head) = self.short_head() {
+            bytes.push(head);
+        } else {
+            push_varint(
+                bytes,
+                self.name.len() << 2 | usize::from(self.deadline.is_some()) << 1,
+            );
+            push_varint(bytes, self.value.len());
+        }
         if let Some(deadline) = self.deadline {
             bytes.extend_from_slice(&deadline.to_le_bytes());
         }
         bytes.extend_from_slice(self.name);
         bytes.extend_from_slice(self.value);
+    }
+
+    /// Whether it differs from `old`, which has its name, only in the bytes of the value. Those end both encodings.
+    #[inline]
+    pub(super) fn has_layout_of(self, old: Field<'_>) -> bool {
+        self.value.len() == old.value.len() && self.deadline == old.deadline
     }
 
     /// Its bytes alone.
@@ -71,15 +94,21 @@ impl<'a> Field<'a> {
     /// Reads the field that `bytes` begin with; returns it and what follows.
     #[inline]
     pub(super) fn read(bytes: &'a [u8]) -> Option<(Self, &'a [u8])> {
-        let (head, rest) = read_length(bytes)?;
-        let (value_len, rest) = read_length(rest)?;
-        let (deadline, rest) = if head & 1 == 0 {
+        let (&first, rest) = bytes.split_first()?;
+        let (head, value_len, rest) = if first & 1 == 1 {
+            (usize::from(first & 0xe) << 1, usize::from(first >> 4), rest)
+        } else {
+            let (head, rest) = read_length(bytes)?;
+            let (value_len, rest) = read_length(rest)?;
+            (head, value_len, rest)
+        };
+        let (deadline, rest) = if head & 2 == 0 {
             (None, rest)
         } else {
             let (deadline, rest) = rest.split_first_chunk::<DEADLINE_BYTES>()?;
             (Some(i64::from_le_bytes(*deadline)), rest)
         };
-        let (name, rest) = rest.split_at_checked(head >> 1)?;
+        let (name, rest) = rest.split_at_checked(head >> 2)?;
         let (value, rest) = rest.split_at_checked(value_len)?;
         let field = Self {
             name,
@@ -102,25 +131,25 @@ fn read_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// A field in an allocation of its own.
+/// A field on its own.
 #[derive(Clone, Debug)]
 pub(super) struct OwnField(
     /// Invariant: written by [`Field::push`].
-    Box<[u8]>,
+    CompactBytes<9>,
 );
 
 impl OwnField {
     pub(super) fn new(field: Field<'_>) -> Self {
-        Self(field.to_bytes().into_boxed_slice())
+        Self(field.to_bytes().into())
     }
 
-    /// Replaces it; allocates only if the length changes.
+    /// Replaces it by a field of the same name.
     pub(super) fn replace(&mut self, field: Field<'_>) {
-        let bytes = field.to_bytes();
-        if bytes.len() == self.0.len() {
-            self.0.copy_from_slice(&bytes);
+        if field.has_layout_of(self.field()) {
+            let start = self.0.len() - field.value.len();
+            self.0[start..].copy_from_slice(field.value);
         } else {
-            self.0 = bytes.into_boxed_slice();
+            *self = Self::new(field);
         }
     }
 
@@ -137,8 +166,12 @@ impl OwnField {
         }
     }
 
-    pub(super) fn len_bytes(&self) -> usize {
-        self.0.len()
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        mover.move_bytes(&mut self.0);
     }
 }
 
@@ -156,8 +189,8 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        for name_len in [0, 1, 63, 64, 10_000] {
-            for value_len in [0, 127, 128] {
+        for name_len in [0, 1, 7, 8, 31, 32, 10_000] {
+            for value_len in [0, 15, 16, 127, 128] {
                 for deadline in [None, Some(0), Some(i64::MAX)] {
                     let (name, value) = (vec![b'n'; name_len], vec![b'v'; value_len]);
                     let field = Field {

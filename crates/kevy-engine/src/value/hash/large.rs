@@ -3,12 +3,13 @@
 use super::emit_fields;
 use super::field::{Field, OwnField};
 use crate::Effects;
-use crate::keyspace::allocated;
+use crate::deadline_index::{DeadlineIndex, Record};
+use crate::heap::allocated;
+use crate::mover::Mover;
 use crate::segmented::SegmentedTable;
 use crate::value::capture::{
     AnyCapture, Capturable, Capture, Piece, Reader, TableCapture, elements_in,
 };
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
 
@@ -16,8 +17,8 @@ use kevy_proto::rng::Rng;
 #[derive(Clone, Debug)]
 pub(super) struct Large {
     table: SegmentedTable<OwnField>,
-    /// Invariant: holds `(deadline, hash of the name)` exactly for the fields that have a deadline.
-    deadlines: BTreeSet<(i64, u64)>,
+    /// Invariant: it has one record for each field that has a deadline.
+    deadlines: DeadlineIndex,
     /// The sum of the fields' allocations.
     fields_bytes: usize,
     capture: Capture<TableCapture>,
@@ -28,7 +29,7 @@ impl Large {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             table: SegmentedTable::new(seed),
-            deadlines: BTreeSet::new(),
+            deadlines: DeadlineIndex::default(),
             fields_bytes: 0,
             capture: Capture::default(),
         }
@@ -41,17 +42,32 @@ impl Large {
 
     /// Number of fields whose time has come but that were not yet removed.
     pub(super) fn due_len(&self, now_ms: i64) -> usize {
-        self.deadlines.range(..(now_ms, 0)).count()
+        self.deadlines
+            .due(now_ms)
+            .map_or(0, |_| self.deadlines.within(0..now_ms).count())
     }
 
     /// Bytes on the heap, those of this struct included.
     pub(super) fn heap_bytes(&self) -> usize {
-        /// An element of an ordered set, its share of the tree included.
-        const DEADLINE_BYTES: usize = 24;
-        size_of::<Self>()
+        allocated(size_of::<Self>())
             + self.table.heap_bytes()
             + self.fields_bytes
-            + self.deadlines.len() * DEADLINE_BYTES
+            + self.deadlines.heap_bytes()
+    }
+
+    /// What the allocations of the fields cost.
+    pub(super) fn fields_bytes(&self) -> usize {
+        self.fields_bytes
+    }
+
+    pub(super) fn is_captured(&mut self) -> bool {
+        self.capture.is_active()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.table
+            .relocate(mover, |mover, field| field.relocate(mover));
+        self.deadlines.relocate(mover);
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Field<'_>> {
@@ -68,59 +84,49 @@ impl Large {
         let (hash, place) = self.table.place_of(field.name);
         let Some(own) = place.and_then(|place| self.table.get_mut(place)) else {
             let own = OwnField::new(field);
-            self.fields_bytes += allocated(own.len_bytes());
+            self.fields_bytes += own.heap_bytes();
             self.table.insert(hash, own);
-            self.deadlines
-                .extend(field.deadline.map(|deadline| (deadline, hash)));
+            self.deadline_changed(hash, None, field.deadline);
             return true;
         };
         let before = own.field().deadline;
-        self.fields_bytes -= allocated(own.len_bytes());
+        self.fields_bytes -= own.heap_bytes();
         own.replace(field);
-        self.fields_bytes += allocated(own.len_bytes());
-        if before != field.deadline {
-            self.forget_deadline(before, hash);
-            self.deadlines
-                .extend(field.deadline.map(|deadline| (deadline, hash)));
-        }
+        self.fields_bytes += own.heap_bytes();
+        self.deadline_changed(hash, before, field.deadline);
         false
     }
 
     /// Removes a field; says whether it was there.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
         self.preserve(name);
-        let Some(own) = self.table.remove_by_key(name) else {
+        let (hash, place) = self.table.place_of(name);
+        let Some(own) = place.and_then(|place| self.table.remove(hash, place)) else {
             return false;
         };
-        self.fields_bytes -= allocated(own.len_bytes());
-        self.forget_deadline(own.field().deadline, self.table.hash(name));
+        self.fields_bytes -= own.heap_bytes();
+        self.deadline_changed(hash, own.field().deadline, None);
         true
     }
 
     /// Removes up to `budget` fields whose time has come, the earliest first; returns their names.
     pub(super) fn remove_due(&mut self, now_ms: i64, budget: usize) -> Vec<Vec<u8>> {
         let mut names = Vec::new();
-        while names.len() < budget {
-            let Some(&(deadline, hash)) = self.deadlines.first().filter(|first| now_ms > first.0)
-            else {
-                break;
-            };
-            match self.with_deadline(deadline, hash) {
-                Some(name) => {
-                    self.remove(&name);
-                    names.push(name);
-                }
-                None => {
-                    self.deadlines.remove(&(deadline, hash));
-                }
-            }
+        while names.len() < budget
+            && let Some(record) = self.deadlines.due(now_ms)
+        {
+            let found = record.find(&self.table, |own| own.field().deadline);
+            let own = found.and_then(|(_, place)| self.table.get(place));
+            let name = own.expect("each record has a field").field().name.to_vec();
+            self.remove(&name);
+            names.push(name);
         }
         names
     }
 
     /// The earliest deadline of a field.
     pub(super) fn next_deadline(&self) -> Option<i64> {
-        self.deadlines.first().map(|first| first.0)
+        self.deadlines.first().map(Record::deadline_ms)
     }
 
     /// One step of a scan, as [`SegmentedTable::scan`].
@@ -151,21 +157,17 @@ impl Large {
         }
     }
 
-    /// Forgets a deadline that a field had, unless another one with the same hash has the same.
-    fn forget_deadline(&mut self, deadline: Option<i64>, hash: u64) {
-        if let Some(deadline) = deadline
-            && self.with_deadline(deadline, hash).is_none()
-        {
-            self.deadlines.remove(&(deadline, hash));
+    #[inline]
+    fn deadline_changed(&mut self, hash: u64, before: Option<i64>, after: Option<i64>) {
+        if before == after {
+            return;
         }
-    }
-
-    fn with_deadline(&self, deadline: i64, hash: u64) -> Option<Vec<u8>> {
-        let place = self.table.find(hash, |own| {
-            let field = own.field();
-            field.deadline == Some(deadline) && self.table.hash(field.name) == hash
-        })?;
-        Some(self.table.get(place)?.field().name.to_vec())
+        if let Some(before) = before {
+            self.deadlines.remove(Record::new(before, hash));
+        }
+        if let Some(after) = after {
+            self.deadlines.add(Record::new(after, hash));
+        }
     }
 }
 

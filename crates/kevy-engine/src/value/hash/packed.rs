@@ -1,43 +1,70 @@
 //! A small hash in one allocation, in the order of insertion.
 //!
 //! ```text
-//! [number of fields * 2 + whether any has a deadline: 4][field][field]...
+//! [number of fields * 4 + flags: varint][field][field]...
 //! ```
 //!
-//! A hash without fields has no bytes at all.
+//! A new hash has no bytes at all.
 
 use super::field::Field;
-use alloc::boxed::Box;
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
+use crate::varint::{MAX_VARINT_BYTES, read_varint, write_varint};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Bytes before the first field.
-const HEAD_BYTES: usize = 4;
+/// Flag: a field has a deadline.
+const HAS_DEADLINES: usize = 1;
+/// Flag: Redis would have made it a table.
+const IS_OUTGROWN: usize = 2;
+const FLAG_BITS: u32 = 2;
 
 /// A small hash.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Packed(
     /// Invariant: empty, or laid out as the module describes.
-    Box<[u8]>,
+    CompactBytes<14>,
 );
 
 impl Packed {
     /// Number of fields.
     pub(super) fn len(&self) -> usize {
-        (self.head() >> 1) as usize
+        self.head().0 >> FLAG_BITS
     }
 
     /// Whether any field has a deadline.
+    #[inline]
     pub(super) fn has_deadlines(&self) -> bool {
-        self.head() & 1 == 1
+        self.flags() & HAS_DEADLINES != 0
+    }
+
+    #[inline]
+    pub(super) fn is_outgrown(&self) -> bool {
+        self.flags() & IS_OUTGROWN != 0
+    }
+
+    pub(super) fn set_outgrown(&mut self) {
+        match self.0.first_mut() {
+            Some(head) => *head |= IS_OUTGROWN as u8,
+            None => self.0 = [IS_OUTGROWN as u8][..].into(),
+        }
     }
 
     pub(super) fn len_bytes(&self) -> usize {
         self.0.len()
     }
 
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        mover.move_bytes(&mut self.0);
+    }
+
+    #[inline]
     pub(super) fn iter(&self) -> Fields<'_> {
-        Fields(self.0.get(HEAD_BYTES..).unwrap_or_default())
+        Fields(&self.0[self.head().1..])
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
@@ -46,16 +73,22 @@ impl Packed {
 
     /// Adds a field or replaces it where it stands; says whether it is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
-        let place = self.place_of(field.name);
-        let is_new = place.is_none();
-        let end = self.0.len().max(HEAD_BYTES);
-        self.splice(place.unwrap_or(end..end), Some(field));
-        is_new
+        let Some((place, old)) = self.place_of(field.name) else {
+            let end = self.0.len();
+            self.splice(end..end, Some(field));
+            return true;
+        };
+        if field.has_layout_of(old) {
+            self.0[place.end - field.value.len()..place.end].copy_from_slice(field.value);
+        } else {
+            self.splice(place, Some(field));
+        }
+        false
     }
 
     /// Removes a field; says whether it was there.
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
-        let place = self.place_of(name);
+        let place = self.place_of(name).map(|(place, _)| place);
         let found = place.is_some();
         if let Some(place) = place {
             self.splice(place, None);
@@ -77,27 +110,41 @@ impl Packed {
     }
 
     /// The earliest deadline of a field: a walk over all of them if any has one.
+    #[inline]
     pub(super) fn next_deadline(&self) -> Option<i64> {
-        if !self.has_deadlines() {
-            return None;
-        }
+        self.has_deadlines().then(|| self.earliest_deadline())?
+    }
+
+    #[inline(never)]
+    fn earliest_deadline(&self) -> Option<i64> {
         self.iter().filter_map(|field| field.deadline).min()
     }
 
-    fn head(&self) -> u32 {
-        self.0
-            .first_chunk()
-            .map_or(0, |head| u32::from_le_bytes(*head))
+    /// The head, and how many bytes it takes.
+    #[inline]
+    fn head(&self) -> (usize, usize) {
+        match self.0.first() {
+            Some(&short) if short < 0x80 => (short.into(), 1),
+            Some(_) | None => read_varint(&self.0),
+        }
     }
 
-    /// Where the field called `name` lies.
-    fn place_of(&self, name: &[u8]) -> Option<Range<usize>> {
-        let mut fields = self.iter();
+    /// They are the lowest bits of the first byte.
+    #[inline]
+    fn flags(&self) -> usize {
+        self.0
+            .first()
+            .map_or(0, |head| usize::from(*head) % (1 << FLAG_BITS))
+    }
+
+    /// The field called `name`, and where it lies.
+    fn place_of(&self, name: &[u8]) -> Option<(Range<usize>, Field<'_>)> {
+        let (mut fields, end) = (self.iter(), self.0.len());
         loop {
             let left = fields.0.len();
-            if fields.next()?.name == name {
-                let end = self.0.len();
-                return Some(end - left..end - fields.0.len());
+            let field = fields.next()?;
+            if field.name == name {
+                return Some((end - left..end - fields.0.len(), field));
             }
         }
     }
@@ -105,37 +152,22 @@ impl Packed {
     /// Puts `field` in the place of `range`, which holds one field or lies empty at the end.
     fn splice(&mut self, range: Range<usize>, field: Option<Field<'_>>) {
         let len = self.len() + usize::from(field.is_some()) - usize::from(!range.is_empty());
-        let lost_deadlines = self.has_deadlines() && !range.is_empty();
-        let mut has_deadlines =
-            self.has_deadlines() || field.is_some_and(|field| field.deadline.is_some());
-        if len == 0 {
-            self.0 = Box::default();
-            return;
-        }
+        let may_lose_deadlines = self.has_deadlines() && !range.is_empty();
+        let gains_deadline = field.is_some_and(|field| field.deadline.is_some());
         let new = field.map(Field::to_bytes).unwrap_or_default();
-        if range.is_empty() {
-            self.append(&new);
-        } else if new.len() == range.len() {
+        if new.len() == range.len() {
             self.0[range].copy_from_slice(&new);
         } else {
-            self.0 = [&self.0[..range.start], &new, &self.0[range.end..]]
-                .concat()
-                .into_boxed_slice();
+            let mut buffer = [0; MAX_VARINT_BYTES];
+            let head = write_varint(&mut buffer, len << FLAG_BITS | self.flags());
+            let (before, after) = (&self.0[self.head().1..range.start], &self.0[range.end..]);
+            self.0 = CompactBytes::concat(&[head, before, &new, after]);
         }
-        if lost_deadlines {
-            has_deadlines = self.iter().any(|field| field.deadline.is_some());
+        if gains_deadline {
+            self.0[0] |= HAS_DEADLINES as u8;
+        } else if may_lose_deadlines && self.iter().all(|field| field.deadline.is_none()) {
+            self.0[0] &= !(HAS_DEADLINES as u8);
         }
-        let head = (len as u32) << 1 | u32::from(has_deadlines);
-        self.0[..HEAD_BYTES].copy_from_slice(&head.to_le_bytes());
-    }
-
-    fn append(&mut self, new: &[u8]) {
-        let mut bytes = core::mem::take(&mut self.0).into_vec();
-        let end = bytes.len().max(HEAD_BYTES);
-        bytes.reserve_exact(end + new.len() - bytes.len());
-        bytes.resize(end, 0);
-        bytes.extend_from_slice(new);
-        self.0 = bytes.into_boxed_slice();
     }
 }
 

@@ -7,6 +7,7 @@ use super::capture::ListCapture;
 use super::packed::Packed;
 use super::{End, Limit};
 use crate::Effects;
+use crate::mover::Mover;
 use crate::value::capture::{AnyCapture, Capturable, Capture, Piece, Reader};
 use alloc::collections::VecDeque;
 use core::ops::Range;
@@ -73,6 +74,23 @@ impl Chunks {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.piece_bytes + self.pieces.capacity() * size_of::<Packed>()
+    }
+
+    /// Moves its allocations, with a part for each run of pieces.
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        const PART_PIECES: usize = 64;
+        if self.pieces.len() <= PART_PIECES && mover.wants(self.pieces.as_slices().0) {
+            let mut new = VecDeque::with_capacity(self.pieces.capacity());
+            new.append(&mut self.pieces);
+            mover.replace(&mut self.pieces, new);
+        }
+        let (front, back) = self.pieces.as_mut_slices();
+        for run in front
+            .chunks_mut(PART_PIECES)
+            .chain(back.chunks_mut(PART_PIECES))
+        {
+            mover.part(|mover| run.iter_mut().for_each(|piece| piece.relocate(mover)));
+        }
     }
 
     /// The pieces, in two runs.
@@ -194,6 +212,7 @@ impl Chunks {
             capture.note_emptied(&self.pieces);
         }
         self.pieces.retain(|piece| !piece.is_empty());
+        self.shrink_deque();
         removed
     }
 
@@ -266,6 +285,10 @@ impl Chunks {
         for capture in self.capture.all() {
             capture.note_removed(numbers.clone());
         }
+        self.shrink_deque();
+    }
+
+    fn shrink_deque(&mut self) {
         if self.pieces.len() < self.pieces.capacity() / 4 {
             self.pieces.shrink_to(self.pieces.len() * 2);
         }

@@ -10,16 +10,16 @@
 //! cheap as to the back, and popping there a matter of moving `start`. Beside its own bytes it counts those that Redis's
 //! listpack would take for the same elements, because Redis's limits are given in these.
 
+use crate::heap::allocated;
+use crate::mover::Mover;
 use crate::number::parse_i64;
 use crate::varint::varint_len;
 use alloc::vec::Vec;
 
 /// What a listpack takes beside its elements: a header and an end mark, bytes.
 const LISTPACK_FRAME_BYTES: u64 = 7;
-/// Up to this size room is added in steps of [`SMALL_STEP_BYTES`]; beyond, an eighth at a time.
-const SMALL_BYTES: usize = 256;
-/// An allocator's step between small sizes.
-const SMALL_STEP_BYTES: usize = 16;
+/// An allocation of up to this size is kept, however little of it is used.
+const SMALL_BYTES: usize = 64;
 
 /// Elements in order, in one allocation.
 #[derive(Clone, Debug, Default)]
@@ -53,7 +53,11 @@ impl Packed {
     /// Bytes on the heap.
     #[inline]
     pub(in crate::value) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity()
+        allocated(self.bytes.capacity())
+    }
+
+    pub(in crate::value) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        mover.move_vec(&mut self.bytes);
     }
 
     /// The elements in order.
@@ -247,7 +251,7 @@ impl Packed {
             self.close_front();
             return;
         }
-        let wanted = self.start as usize + grown(length + room);
+        let wanted = allocated(self.bytes.len() + room);
         self.bytes.reserve_exact(wanted - self.bytes.len());
     }
 
@@ -257,7 +261,9 @@ impl Packed {
             return true;
         }
         let length = self.data().len();
-        let Ok(start) = u32::try_from(grown(length + room) - length) else {
+        // Unused room behind shows that elements leave there, as in a queue. The spare eighth keeps its copies rare.
+        let spare = (self.bytes.capacity() - self.bytes.len()).min(length / 8);
+        let Ok(start) = u32::try_from(allocated(length + room + spare) - length) else {
             return false;
         };
         let mut moved = Vec::new();
@@ -272,9 +278,9 @@ impl Packed {
     /// Gives memory back when most of it is room.
     fn fit(&mut self) {
         let length = self.data().len();
-        if self.bytes.capacity() > SMALL_BYTES && length < self.bytes.capacity() / 4 {
+        if self.bytes.capacity() > SMALL_BYTES && length < self.bytes.capacity() / 2 {
             self.close_front();
-            self.bytes.shrink_to(grown(length));
+            self.bytes.shrink_to(allocated(length + length / 8));
         }
     }
 }
@@ -368,15 +374,6 @@ fn read_length<'a>(bytes: impl Iterator<Item = &'a u8>) -> (usize, usize) {
     (length, used)
 }
 
-/// The size of an allocation for `length` bytes that will become more.
-fn grown(length: usize) -> usize {
-    if length <= SMALL_BYTES {
-        return length.next_multiple_of(SMALL_STEP_BYTES);
-    }
-    let wanted = length + length / 8;
-    wanted.next_multiple_of(wanted.next_power_of_two() / 16)
-}
-
 /// What `element` takes in Redis's listpack, bytes (<https://github.com/antirez/listpack/blob/master/listpack.md>):
 /// integers in as few bytes as they need, other strings with their length, and the size of all that once more.
 pub(in crate::value) fn listpack_entry_bytes(element: &[u8]) -> u64 {
@@ -468,7 +465,7 @@ mod tests {
         ten.remove(3, 1000);
         assert!(ten.heap_bytes() <= 256, "{}", ten.heap_bytes());
         ten.shrink_to_fit();
-        assert_eq!(ten.heap_bytes(), 120);
+        assert_eq!(ten.bytes.capacity(), 120);
     }
 
     #[test]

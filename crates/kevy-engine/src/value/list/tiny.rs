@@ -4,22 +4,23 @@
 
 use super::End;
 use super::packed::{Iter, write_element};
+use crate::heap::allocated;
 use crate::raw::{ShortBytes, Thin};
 use crate::varint::varint_len;
 
 /// How many elements it holds at most, and how many bytes of them.
 const MOST_ELEMENTS: usize = 16;
-const MOST_BYTES: usize = 256;
-/// The low bits of the tag are the number of elements. Above them is the length of all, or 0 if each has its own.
-const COUNT_BITS: u32 = 5;
+const MOST_BYTES: usize = 896;
+/// The bit of the tag which says that all elements have one length. The bits below it are the number of elements.
+const ONE_LENGTH: u8 = 32;
 
 /// A view of such a list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tiny<'a>(pub(super) ShortBytes<'a>);
 
 impl<'a> Tiny<'a> {
-    /// A list of `elements`, which must be few and short.
-    pub(super) fn of<T>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Thin<T> {
+    /// A list of `elements`, which must be few and short. `None` if [`Thin`] cannot hold their address.
+    pub(super) fn of<T>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Thin<T>> {
         let mut width = elements.clone().next().map_or(0, <[u8]>::len);
         let (mut count, mut framed_bytes) = (0, 0);
         for element in elements.clone() {
@@ -33,8 +34,8 @@ impl<'a> Tiny<'a> {
         } else {
             framed_bytes
         };
-        let tag = (width << COUNT_BITS | count) as u16;
-        Thin::bytes(tag, length as u16, |mut rest| {
+        let tag = count as u8 | if width > 0 { ONE_LENGTH } else { 0 };
+        Thin::bytes(tag, length, |mut rest| {
             for element in elements {
                 let head = usize::from(width == 0) * varint_len(element.len());
                 let place = rest.split_off_mut(..element.len() + 2 * head);
@@ -45,16 +46,19 @@ impl<'a> Tiny<'a> {
 
     #[inline]
     pub(super) fn len(self) -> usize {
-        usize::from(self.0.tag & ((1 << COUNT_BITS) - 1))
+        usize::from(self.0.tag % ONE_LENGTH)
     }
 
     pub(super) fn heap_bytes(self) -> usize {
-        self.0.heap_bytes()
+        allocated(self.0.bytes.len())
     }
 
     #[inline]
     pub(super) fn iter(self) -> Iter<'a> {
-        let width = usize::from(self.0.tag >> COUNT_BITS);
+        let width = match self.0.tag & ONE_LENGTH {
+            0 => 0,
+            _ => (self.0.bytes.len() as u32 / self.len() as u32) as usize,
+        };
         Iter::new(self.0.bytes, self.len(), width)
     }
 
@@ -82,6 +86,6 @@ impl<'a> Tiny<'a> {
             all[self.len()..count].reverse();
             all[..count].rotate_left(self.len());
         }
-        Some(Tiny::of(all[..count].iter().copied()))
+        Tiny::of(all[..count].iter().copied())
     }
 }

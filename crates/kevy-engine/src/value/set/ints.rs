@@ -6,7 +6,7 @@
 //!
 //! All integers are as wide as the widest one was: a wider one widens all.
 
-use alloc::boxed::Box;
+use super::SmallBytes;
 use alloc::vec::Vec;
 
 /// Bytes of the width.
@@ -23,7 +23,7 @@ impl<'a> Ints<'a> {
     /// Whether `bytes` hold integers.
     #[inline]
     pub(super) fn are_in(bytes: &[u8]) -> bool {
-        bytes.first().is_none_or(|&width| width > 1)
+        bytes.first().is_none_or(|width| matches!(width, 2 | 4 | 8))
     }
 
     /// The integers in `bytes`; empty bytes hold none.
@@ -79,44 +79,36 @@ impl<'a> Ints<'a> {
 }
 
 /// Adds `number` to the integers in `bytes`; says whether it is new.
-pub(super) fn add(bytes: &mut Box<[u8]>, number: i64) -> bool {
+pub(super) fn add(bytes: &mut SmallBytes, number: i64) -> bool {
     let ints = Ints::of(bytes);
     let Err(index) = ints.find(number) else {
         return false;
     };
     let width = ints.width.max(width_of(number));
-    let mut changed;
     if bytes.is_empty() || width > ints.width {
-        changed = Vec::with_capacity(HEAD_BYTES + (ints.len() + 1) * width);
-        changed.push(width as u8);
+        let mut widened = Vec::with_capacity(HEAD_BYTES + ints.len() * width);
+        widened.push(width as u8);
         for number in ints.iter() {
-            changed.extend_from_slice(&number.to_le_bytes()[..width]);
+            widened.extend_from_slice(&number.to_le_bytes()[..width]);
         }
-    } else {
-        changed = core::mem::take(bytes).into_vec();
-        changed.reserve_exact(width);
+        *bytes = widened.into();
     }
-    let at = HEAD_BYTES + index * width;
-    let end = changed.len();
-    changed.resize(end + width, 0);
-    changed.copy_within(at..end, at + width);
-    changed[at..at + width].copy_from_slice(&number.to_le_bytes()[..width]);
-    *bytes = changed.into_boxed_slice();
+    let (before, after) = bytes.split_at(HEAD_BYTES + index * width);
+    *bytes = SmallBytes::concat(&[before, &number.to_le_bytes()[..width], after]);
     true
 }
 
 /// Removes `number` from the integers in `bytes`; says whether it was there.
-pub(super) fn remove(bytes: &mut Box<[u8]>, number: i64) -> bool {
+pub(super) fn remove(bytes: &mut SmallBytes, number: i64) -> bool {
     let ints = Ints::of(bytes);
     let (Ok(index), width) = (ints.find(number), ints.width) else {
         return false;
     };
-    let mut changed = core::mem::take(bytes).into_vec();
     let at = HEAD_BYTES + index * width;
-    changed.drain(at..at + width);
-    if changed.len() > HEAD_BYTES {
-        *bytes = changed.into_boxed_slice();
-    }
+    *bytes = match ints.len() {
+        1 => SmallBytes::default(),
+        _ => SmallBytes::concat(&[&bytes[..at], &bytes[at + width..]]),
+    };
     true
 }
 
@@ -136,7 +128,7 @@ mod tests {
 
     #[test]
     fn wider_numbers_widen_all() {
-        let mut bytes = Box::default();
+        let mut bytes = SmallBytes::default();
         for (number, length) in [
             (5, 3),
             (-3, 5),

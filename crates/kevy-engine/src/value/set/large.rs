@@ -1,20 +1,21 @@
 //! A large set: a table of members.
 
 use crate::Effects;
-use crate::keyspace::allocated;
+use crate::heap::allocated;
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use crate::segmented::SegmentedTable;
 use crate::value::capture::{
     AnyCapture, Capturable, Capture, Piece, Reader, TableCapture, elements_in,
 };
 use crate::value::emit_in_batches;
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
 
 /// A large set.
 #[derive(Clone, Debug)]
 pub(super) struct Large {
-    table: SegmentedTable<Box<[u8]>>,
+    table: SegmentedTable<CompactBytes<9>>,
     /// The sum of the members' allocations.
     member_bytes: usize,
     capture: Capture<TableCapture>,
@@ -36,7 +37,21 @@ impl Large {
 
     /// Bytes on the heap, those of this struct included.
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + self.table.heap_bytes() + self.member_bytes
+        allocated(size_of::<Self>()) + self.table.heap_bytes() + self.member_bytes
+    }
+
+    /// What the allocations of the members cost.
+    pub(super) fn member_bytes(&self) -> usize {
+        self.member_bytes
+    }
+
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the method is not general over lifetimes"
+    )]
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.table
+            .relocate(mover, |mover, member| mover.move_bytes(member));
     }
 
     pub(super) fn contains(&self, member: &[u8]) -> bool {
@@ -54,19 +69,18 @@ impl Large {
             return false;
         }
         self.preserve(member);
-        self.member_bytes += allocated(member.len());
-        self.table.insert(hash, Box::from(member));
+        let member = CompactBytes::from(member);
+        self.member_bytes += member.heap_bytes();
+        self.table.insert(hash, member);
         true
     }
 
     /// Removes a member; says whether it was there.
     pub(super) fn remove(&mut self, member: &[u8]) -> bool {
         self.preserve(member);
-        let removed = self.table.remove_by_key(member).is_some();
-        if removed {
-            self.member_bytes -= allocated(member.len());
-        }
-        removed
+        let removed = self.table.remove_by_key(member);
+        self.member_bytes -= removed.as_ref().map_or(0, CompactBytes::heap_bytes);
+        removed.is_some()
     }
 
     pub(super) fn is_captured(&mut self) -> bool {

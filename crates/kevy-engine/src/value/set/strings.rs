@@ -5,15 +5,17 @@
 //! [1][number of strings: 2 bytes, little-endian][length: varint][string][string] ..while all have one length, as ids often do
 //! ```
 //!
-//! The first byte tells them from [`Ints`](super::ints::Ints), where it is the width.
+//! The first byte tells them from [`Ints`](super::ints::Ints), where it is the width. It may also have [`IS_OUTGROWN`].
 
-use crate::varint::{push_varint, read_varint, varint_len};
-use alloc::boxed::Box;
+use super::SmallBytes;
+use crate::varint::{MAX_VARINT_BYTES, push_varint, read_varint, write_varint};
 use alloc::vec::Vec;
 use core::ops::Range;
 
 /// The first byte of strings that have one length.
 const ONE_LENGTH: u8 = 1;
+/// The bit of the first byte which says that Redis would have made the set a table.
+const IS_OUTGROWN: u8 = 0x80;
 /// Bytes before the first string.
 const HEAD_BYTES: usize = 3;
 
@@ -37,7 +39,7 @@ impl<'a> Strings<'a> {
             [kind, low, high, data @ ..] => Self {
                 count: u16::from_le_bytes([*low, *high]),
                 data,
-                one_length: (*kind == ONE_LENGTH).then(|| read_varint(data)),
+                one_length: (*kind & ONE_LENGTH != 0).then(|| read_varint(data)),
             },
             _ => Self {
                 count: 0,
@@ -92,22 +94,38 @@ pub(super) struct Place {
 }
 
 /// Adds `string`, which is not in `bytes`.
-pub(super) fn push(bytes: &mut Box<[u8]>, string: &[u8]) {
+pub(super) fn push(bytes: &mut SmallBytes, string: &[u8]) {
     let strings = Strings::of(bytes);
     let count = strings.count + 1;
-    let (mut changed, has_length) = match strings.one_length {
-        Some((length, _)) if length == string.len() => (core::mem::take(bytes).into_vec(), false),
-        Some(_) => (with_lengths(strings), true),
-        None if strings.count == 0 => (alloc::vec![ONE_LENGTH, 0, 0], true),
-        None => (core::mem::take(bytes).into_vec(), true),
-    };
-    changed.reserve_exact(usize::from(has_length) * varint_len(string.len()) + string.len());
-    if has_length {
-        push_varint(&mut changed, string.len());
+    let has_length = strings
+        .one_length
+        .is_none_or(|(length, _)| length != string.len());
+    if strings.count == 0 {
+        *bytes = [ONE_LENGTH, 0, 0][..].into();
+    } else if has_length && strings.one_length.is_some() {
+        let mut framed = with_lengths(strings);
+        framed[0] = bytes[0] & IS_OUTGROWN;
+        *bytes = framed.into();
     }
-    changed.extend_from_slice(string);
-    changed[1..HEAD_BYTES].copy_from_slice(&count.to_le_bytes());
-    *bytes = changed.into_boxed_slice();
+    let mut buffer = [0; MAX_VARINT_BYTES];
+    let length = if has_length {
+        write_varint(&mut buffer, string.len())
+    } else {
+        &[]
+    };
+    *bytes = SmallBytes::concat(&[bytes, length, string]);
+    bytes[1..HEAD_BYTES].copy_from_slice(&count.to_le_bytes());
+}
+
+pub(super) fn is_outgrown(bytes: &[u8]) -> bool {
+    bytes.first().is_some_and(|kind| kind & IS_OUTGROWN != 0)
+}
+
+/// Marks strings as outgrown, if there are any.
+pub(super) fn set_outgrown(bytes: &mut [u8]) {
+    if let Some(kind) = bytes.first_mut() {
+        *kind |= IS_OUTGROWN;
+    }
 }
 
 /// The bytes of `strings`, each with its length.
@@ -121,18 +139,20 @@ fn with_lengths(strings: Strings<'_>) -> Vec<u8> {
 }
 
 /// Removes `string` from `bytes`; says whether it was there.
-pub(super) fn remove(bytes: &mut Box<[u8]>, string: &[u8]) -> bool {
+pub(super) fn remove(bytes: &mut SmallBytes, string: &[u8]) -> bool {
     let strings = Strings::of(bytes);
     let count = strings.count;
     let Some(place) = strings.find(string) else {
         return false;
     };
-    let mut changed = core::mem::take(bytes).into_vec();
-    changed.drain(HEAD_BYTES + place.start..HEAD_BYTES + place.string.end);
-    if count > 1 {
-        changed[1..HEAD_BYTES].copy_from_slice(&(count - 1).to_le_bytes());
-        *bytes = changed.into_boxed_slice();
-    }
+    let (before, after) = (
+        &bytes[HEAD_BYTES..][..place.start],
+        &bytes[HEAD_BYTES + place.string.end..],
+    );
+    *bytes = match count - 1 {
+        0 => SmallBytes::default(),
+        left => SmallBytes::concat(&[&bytes[..1], &left.to_le_bytes(), before, after]),
+    };
     true
 }
 
@@ -143,7 +163,7 @@ mod tests {
 
     #[test]
     fn one_length_is_stored_once() {
-        let mut bytes = Box::default();
+        let mut bytes = SmallBytes::default();
         for string in [b"aa", b"bb", b"cc"] {
             push(&mut bytes, string);
         }
@@ -155,7 +175,7 @@ mod tests {
 
     #[test]
     fn strings_come_and_go() {
-        let mut bytes = Box::default();
+        let mut bytes = SmallBytes::default();
         let long = vec![b'x'; 300];
         for string in [&b""[..], b"a", &long, b"b"] {
             assert!(Strings::of(&bytes).find(string).is_none());

@@ -96,7 +96,7 @@ impl Pair {
             let bytes: usize = self
                 .model
                 .iter()
-                .map(|m| crate::keyspace::allocated(m.len()))
+                .map(|m| crate::heap::allocated(m.len()))
                 .sum();
             assert!(large.heap_bytes() > bytes);
         }

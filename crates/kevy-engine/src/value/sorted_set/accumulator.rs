@@ -4,7 +4,7 @@ use super::large::{self, Large};
 use super::members::Members;
 use super::packed::Packed;
 use super::{Form, SortedSet, score};
-use crate::value::EncodingLimits;
+use crate::value::{EncodingLimits, stays_compact};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -68,7 +68,13 @@ impl Accumulator {
             && members
                 .iter()
                 .all(|(member, _)| member.len() <= limits.zset_max_listpack_value);
-        if !fits {
+        if !fits
+            && !stays_compact(
+                members.len(),
+                members.member_bytes(),
+                limits.zset_max_listpack_entries,
+            )
+        {
             for id in 0..self.members.len() as u32 {
                 let score = score::stored(self.members.score(id));
                 self.members.set_score(id, score);
@@ -80,7 +86,7 @@ impl Accumulator {
             .map(|e| (members.member(e.id), score::stored(e.score)))
             .collect();
         SortedSet {
-            form: Form::Packed(Packed::from_ordered(&elements)),
+            form: Form::Packed(Packed::from_ordered(&elements).outgrown_if(!fits)),
         }
     }
 }

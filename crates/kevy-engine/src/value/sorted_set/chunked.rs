@@ -1,12 +1,12 @@
 //! A vector in pieces: it grows without ever moving more than one piece.
 
+use crate::heap::{grow, shrink};
+use crate::mover::Mover;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 /// Items of a piece.
 const PIECE: usize = 1024;
-/// A piece that is not full grows by this many items.
-const GROWTH: usize = 128;
 
 /// A vector that may become long. Indexing beyond its length panics, as with a slice.
 #[derive(Clone, Debug)]
@@ -37,19 +37,33 @@ impl<T> Chunked<T> {
         (full + last) * size_of::<T>() + self.pieces.capacity() * size_of::<Vec<T>>()
     }
 
+    /// Moves its allocations, with a part for each piece. `each` may move what an item points to.
+    pub(super) fn relocate(
+        &mut self,
+        mover: &mut Mover<'_>,
+        mut each: impl FnMut(&mut Mover<'_>, &mut T),
+    ) where
+        T: 'static,
+    {
+        mover.move_vec(&mut self.pieces);
+        for piece in &mut self.pieces {
+            mover.part(|mover| {
+                mover.move_vec(piece);
+                piece.iter_mut().for_each(|item| each(mover, item));
+            });
+        }
+    }
+
     /// Appends an item.
     pub(super) fn push(&mut self, item: T) {
         match self.pieces.last_mut() {
             Some(last) if last.len() < PIECE => {
-                if last.len() == last.capacity() {
-                    last.reserve_exact(GROWTH);
-                }
+                grow(last, 1);
                 last.push(item);
             }
             Some(_) | None => {
-                let mut piece = Vec::with_capacity(GROWTH);
-                piece.push(item);
-                self.pieces.push(piece);
+                grow(&mut self.pieces, 1);
+                self.pieces.push(alloc::vec![item]);
             }
         }
     }
@@ -60,8 +74,9 @@ impl<T> Chunked<T> {
         let item = last.pop();
         if last.is_empty() {
             self.pieces.pop();
-        } else if last.capacity() - last.len() > 2 * GROWTH {
-            last.shrink_to(last.len() + GROWTH);
+            shrink(&mut self.pieces);
+        } else {
+            shrink(last);
         }
         item
     }

@@ -5,6 +5,8 @@ use super::members::Members;
 use super::ranking::{self, Element, Ranking};
 use super::score::compare;
 use crate::Effects;
+use crate::heap::allocated;
+use crate::mover::Mover;
 use crate::value::capture::{AnyCapture, Capturable, Capture, Piece, Reader, elements_in};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -47,7 +49,16 @@ impl Large {
 
     /// Bytes on the heap, those of this struct included.
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + self.members.heap_bytes() + self.ranking.heap_bytes()
+        allocated(size_of::<Self>()) + self.members.heap_bytes() + self.ranking.heap_bytes()
+    }
+
+    pub(super) fn is_captured(&mut self) -> bool {
+        self.capture.is_active()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.members.relocate(mover);
+        self.ranking.relocate(mover);
     }
 
     /// The members, in no order.

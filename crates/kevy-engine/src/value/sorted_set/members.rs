@@ -13,7 +13,8 @@
 //! member that stays at least once, however buckets split and join meanwhile.
 
 use super::chunked::Chunked;
-use alloc::boxed::Box;
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use core::hash::{BuildHasher, Hasher};
 use foldhash::quality::FixedState;
 
@@ -22,15 +23,20 @@ const NONE: u32 = u32::MAX;
 /// A scan step looks into at most this many buckets for each element wanted: a bound where most are empty.
 const BUCKETS_PER_ELEMENT: usize = 10;
 
-/// One member.
+/// One member, in 28 bytes.
 #[derive(Clone, Debug)]
 struct Slot {
-    member: Box<[u8]>,
-    score: f64,
+    member: CompactBytes<11>,
+    score: Score,
     hash: u32,
     /// The next slot of the same bucket.
     next: u32,
 }
+
+/// A score that needs no more alignment than the rest of its slot.
+#[derive(Clone, Copy, Debug)]
+#[repr(Rust, packed(4))]
+struct Score(f64);
 
 /// Members with their scores; fewer than 2^32.
 #[derive(Clone, Debug)]
@@ -66,6 +72,17 @@ impl Members {
         self.slots.heap_bytes() + self.buckets.heap_bytes() + self.member_bytes
     }
 
+    /// What the allocations of the members cost.
+    pub(super) fn member_bytes(&self) -> usize {
+        self.member_bytes
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.slots
+            .relocate(mover, |mover, slot| mover.move_bytes(&mut slot.member));
+        self.buckets.relocate(mover, |_, _| {});
+    }
+
     /// The id of a member.
     pub(super) fn find(&self, member: &[u8]) -> Option<u32> {
         let hash = self.hash(member);
@@ -89,27 +106,28 @@ impl Members {
     /// The score of the member with this id, which exists.
     #[inline]
     pub(super) fn score(&self, id: u32) -> f64 {
-        self.slots[id as usize].score
+        self.slots[id as usize].score.0
     }
 
     /// Changes the score of the member with this id, which exists.
     pub(super) fn set_score(&mut self, id: u32, score: f64) {
-        self.slots[id as usize].score = score;
+        self.slots[id as usize].score = Score(score);
     }
 
     /// All members with their scores, by id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
-        self.slots.iter().map(|slot| (&*slot.member, slot.score))
+        self.slots.iter().map(|slot| (&*slot.member, slot.score.0))
     }
 
     /// Adds a member that is not there; gives its id: the number of members before.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> u32 {
         let hash = self.hash(member);
         let (id, bucket) = (self.slots.len() as u32, self.bucket_of(hash));
-        self.member_bytes += allocated(member.len());
+        let member = CompactBytes::from(member);
+        self.member_bytes += member.heap_bytes();
         self.slots.push(Slot {
-            member: Box::from(member),
-            score,
+            member,
+            score: Score(score),
             hash,
             next: self.buckets[bucket],
         });
@@ -133,7 +151,7 @@ impl Members {
         if id != last {
             core::mem::swap(&mut removed, &mut self.slots[id as usize]);
         }
-        self.member_bytes -= allocated(removed.member.len());
+        self.member_bytes -= removed.member.heap_bytes();
         if self.slots.len() < self.buckets.len() / 2 {
             self.join_bucket();
             self.join_bucket();
@@ -156,7 +174,7 @@ impl Members {
             while id != NONE {
                 let slot = &self.slots[id as usize];
                 if slot.hash >= from {
-                    visit(&slot.member, slot.score);
+                    visit(&slot.member, slot.score.0);
                     seen += 1;
                 }
                 id = slot.next;
@@ -248,11 +266,6 @@ impl Members {
             self.slots[before as usize].next = to;
         }
     }
-}
-
-/// What an allocator spends on a member: multiples of 16 bytes.
-fn allocated(bytes: usize) -> usize {
-    bytes.next_multiple_of(16)
 }
 
 #[cfg(test)]

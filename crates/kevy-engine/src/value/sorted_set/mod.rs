@@ -1,8 +1,8 @@
 //! Sorted sets: members with scores, in the order of score and then member.
 //!
 //! A small one is [`packed`]: one allocation. A large one is a table of [`members`] beside a [`ranking`] of their ids:
-//! a member is found in constant time, a rank or a bound in logarithmic time. A set grows into the large form at Redis's
-//! thresholds and stays there.
+//! a member is found in constant time, a rank or a bound in logarithmic time. Beyond Redis's thresholds a set reports
+//! the large encoding for good, but [`stays_compact`] while it has few members.
 //!
 //! Positions in the order are *ranks*, counted from 0; all ranges are ranges of ranks. Scores are never NaN.
 
@@ -20,9 +20,10 @@ pub use accumulator::Accumulator;
 pub use additions::{emit_additions, emit_removals};
 
 use super::capture::Capturable;
-use super::{Collection, EncodingLimits};
+use super::{Collection, EncodingLimits, becomes_compact, stays_compact};
 use crate::Effects;
 use crate::keyspace::{Encoding, Value};
+use crate::mover::Mover;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -163,10 +164,15 @@ impl SortedSet {
                 let Some(new) = decide(old).and_then(|new| to_store(old, new)) else {
                     return;
                 };
-                let fits = packed.len() < limits.zset_max_listpack_entries
-                    && member.len() <= limits.zset_max_listpack_value;
-                if old.is_some() || fits {
+                let (len, most_len) = (packed.len() + 1, limits.zset_max_listpack_entries);
+                let is_outgrown = packed.is_outgrown()
+                    || len > most_len
+                    || member.len() > limits.zset_max_listpack_value;
+                if old.is_some() || !is_outgrown {
                     packed.set(member, new);
+                } else if stays_compact(len, packed.len_bytes() + member.len(), most_len) {
+                    packed.set(member, new);
+                    *packed = core::mem::take(packed).outgrown_if(true);
                 } else {
                     let mut large = enlarged(packed, limits);
                     large.insert(member, new);
@@ -200,6 +206,16 @@ impl SortedSet {
         match &mut self.form {
             Form::Packed(_) => None,
             Form::Large(large) => Some(&mut **large),
+        }
+    }
+
+    pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match &mut self.form {
+            Form::Packed(packed) => packed.relocate(mover),
+            Form::Large(large) => {
+                mover.move_box(large);
+                large.relocate(mover);
+            }
         }
     }
 
@@ -304,8 +320,23 @@ impl Collection for SortedSet {
 
     fn encoding(&self) -> Encoding {
         match &self.form {
-            Form::Packed(_) => Encoding::Listpack,
-            Form::Large(_) => Encoding::Skiplist,
+            Form::Packed(packed) if !packed.is_outgrown() => Encoding::Listpack,
+            Form::Packed(_) | Form::Large(_) => Encoding::Skiplist,
+        }
+    }
+
+    #[inline]
+    fn shrink_to_fit(&mut self, limits: &EncodingLimits) {
+        if let Form::Large(large) = &mut self.form
+            && becomes_compact(
+                large.len(),
+                || large.members().member_bytes(),
+                limits.zset_max_listpack_entries,
+            )
+            && !large.is_captured()
+        {
+            let elements: Vec<_> = large.range(0..large.len()).collect();
+            self.form = Form::Packed(Packed::from_ordered(&elements).outgrown_if(true));
         }
     }
 
@@ -468,7 +499,7 @@ mod tests {
             );
         }
         assert_eq!(size_of::<SortedSet>(), 16);
-        assert_eq!(set.heap_bytes(), 3 + 5 + 10 * 2);
+        assert_eq!(set.heap_bytes(), crate::heap::allocated(3 + 5 + 10 * 2));
     }
 
     #[test]

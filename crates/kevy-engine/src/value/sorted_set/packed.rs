@@ -1,7 +1,8 @@
 //! The compact form: all elements in one allocation, in order of score and member.
 //!
 //! ```text
-//! head: 1            how scores lie (bits 0-2), whether all members have one length (bit 3), whether there is a base (bit 4)
+//! head: 1            how scores lie (bits 0-2), whether all members have one length (bit 3), whether there is a base (bit 4),
+//!                    whether Redis would have made it a skiplist (bit 5)
 //! count: varint
 //! length: varint     if all members have one length
 //! base: packed score if there is one: the lowest score
@@ -15,8 +16,9 @@
 //! A change writes everything anew, into an allocation of just the right size; Redis's limits keep that short.
 
 use super::score::{self, PackedScore, compare};
+use crate::mover::Mover;
+use crate::raw::CompactBytes;
 use crate::varint::{push_varint, read_varint, varint_len};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -26,10 +28,12 @@ const COLUMN_MASK: u8 = 7;
 const EQUAL_LENGTHS: u8 = 8;
 /// The bit of the head that says that there is a base; else it is 0.
 const HAS_BASE: u8 = 16;
+/// The bit of the head that says that the set has outgrown Redis's compact encoding.
+const IS_OUTGROWN: u8 = 32;
 
 /// A small sorted set: no bytes at all if it is empty.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Packed(Box<[u8]>);
+pub(super) struct Packed(CompactBytes<14>);
 
 /// How scores lie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +141,7 @@ impl Packed {
         let plan = Plan::of(elements);
         let mut bytes = Vec::with_capacity(plan.len_bytes(elements));
         plan.write(elements, &mut bytes);
-        Self(bytes.into_boxed_slice())
+        Self(bytes.into())
     }
 
     /// Number of elements.
@@ -145,9 +149,28 @@ impl Packed {
         self.0.get(1..).map_or(0, |rest| read_varint(rest).0)
     }
 
-    /// Bytes of the allocation.
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(super) fn len_bytes(&self) -> usize {
         self.0.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.0.heap_bytes()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        mover.move_bytes(&mut self.0);
+    }
+
+    pub(super) fn is_outgrown(&self) -> bool {
+        self.0.first().is_some_and(|head| head & IS_OUTGROWN != 0)
+    }
+
+    /// Marks it as outgrown if `is_outgrown`, unless it is empty.
+    pub(super) fn outgrown_if(mut self, is_outgrown: bool) -> Self {
+        if let Some(head) = self.0.first_mut().filter(|_| is_outgrown) {
+            *head |= IS_OUTGROWN;
+        }
+        self
     }
 
     /// All elements in order.
@@ -174,21 +197,21 @@ impl Packed {
                 .is_lt()
         });
         elements.insert(at, (member, score));
-        *self = Self::from_ordered(&elements);
+        *self = Self::from_ordered(&elements).outgrown_if(self.is_outgrown());
     }
 
     /// Takes out a member, if it is there.
     pub(super) fn remove(&mut self, member: &[u8]) {
         let mut elements: Vec<(&[u8], f64)> = Vec::with_capacity(self.len());
         elements.extend(self.iter().filter(|(found, _)| *found != member));
-        *self = Self::from_ordered(&elements);
+        *self = Self::from_ordered(&elements).outgrown_if(self.is_outgrown());
     }
 
     /// Takes out the elements of these ranks.
     pub(super) fn remove_range(&mut self, ranks: &Range<usize>) {
         let mut elements: Vec<(&[u8], f64)> = self.iter().collect();
         elements.drain(ranks.clone());
-        *self = Self::from_ordered(&elements);
+        *self = Self::from_ordered(&elements).outgrown_if(self.is_outgrown());
     }
 }
 
@@ -412,11 +435,11 @@ mod tests {
             (&[f64::INFINITY, f64::INFINITY], 3 + 9),
         ] {
             let elements = named(scores);
-            let bytes = packed(&elements).heap_bytes();
+            let bytes = packed(&elements).len_bytes();
             assert_eq!(bytes, 12 * scores.len() + beside_members, "{scores:?}");
         }
         let ten: Vec<f64> = (0..10).map(f64::from).collect();
-        assert_eq!(packed(&named(&ten)).heap_bytes(), 128);
+        assert_eq!(packed(&named(&ten)).len_bytes(), 128);
     }
 
     #[test]
@@ -425,7 +448,7 @@ mod tests {
         assert_eq!((packed.len(), packed.iter().count()), (0, 0));
         packed.set(b"a", 1.0);
         packed.remove(b"a");
-        assert_eq!((packed.len(), packed.heap_bytes()), (0, 0));
+        assert_eq!((packed.len(), packed.len_bytes()), (0, 0));
     }
 
     fn score() -> impl Strategy<Value = f64> {
@@ -463,7 +486,7 @@ mod tests {
                 .collect();
             let packed = packed(&elements);
             let borrowed: Vec<(&[u8], f64)> = elements.iter().map(|(m, s)| (&m[..], *s)).collect();
-            prop_assert_eq!(packed.heap_bytes(), Plan::of(&borrowed).len_bytes(&borrowed));
+            prop_assert_eq!(packed.len_bytes(), Plan::of(&borrowed).len_bytes(&borrowed));
         }
     }
 }

@@ -2,19 +2,21 @@
 //!
 //! ```text
 //! inner: [first element, count, child] ...     up to 32 children
-//! leaf:  scores ..., ids ...                   up to 64 elements
+//! leaf:  scores ..., ids ...                   up to 63 elements
 //! ```
 //!
 //! The tree does not know members: who searches brings a function that says how an element lies to the one sought. A run
 //! of elements that are removed together goes leaf by leaf.
 
+use crate::heap::allocated;
+use crate::mover::Mover;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::ops::Range;
 
-/// The most elements of a leaf.
-const LEAF_ELEMENTS: usize = 64;
+/// The most elements of a leaf, which then just fills an allocation of 768 bytes.
+const LEAF_ELEMENTS: usize = 63;
 /// The most children of an inner node.
 const CHILDREN: usize = 32;
 
@@ -71,7 +73,11 @@ impl Ranking {
 
     /// Bytes on the heap; inner nodes are reckoned with two in 32 of what the leaves take.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.leaves * (size_of::<Leaf>() + 2 * size_of::<Child>())
+        self.leaves * (allocated(size_of::<Leaf>()) + 2 * size_of::<Child>())
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.root.relocate(mover);
     }
 
     /// Adds an element; `order` says how another one lies to it.
@@ -239,6 +245,28 @@ impl DoubleEndedIterator for Elements<'_> {
 impl ExactSizeIterator for Elements<'_> {}
 
 impl Node {
+    /// Moves its allocations, with a part for each node that has leaves.
+    fn relocate(&mut self, mover: &mut Mover<'_>) {
+        let inner = match self {
+            Self::Leaf(leaf) => return mover.move_box(leaf),
+            Self::Inner(inner) => inner,
+        };
+        let has_leaves = matches!(inner.children[0].node, Self::Leaf(_));
+        let mut visit = |mover: &mut Mover<'_>| {
+            mover.move_box(inner);
+            mover.move_vec(&mut inner.children);
+            inner
+                .children
+                .iter_mut()
+                .for_each(|child| child.node.relocate(mover));
+        };
+        if has_leaves {
+            mover.part(visit);
+        } else {
+            visit(mover);
+        }
+    }
+
     /// Elements of a leaf, children of an inner node.
     fn len(&self) -> usize {
         match self {

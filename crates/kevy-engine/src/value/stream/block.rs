@@ -12,7 +12,10 @@
 //! deleted entry stays where it is until the whole block goes: what is behind it does not move.
 
 use super::StreamId;
+use crate::heap::{allocated, grow};
+use crate::mover::Mover;
 use crate::rdb::element::{self, Element, FRAME_BYTES};
+use crate::value::list::packed::listpack_entry_bytes;
 use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 
@@ -38,6 +41,7 @@ impl Block {
             element::push_bytes(&mut bytes, field);
         }
         element::push_integer(&mut bytes, 0);
+        bytes.shrink_to_fit();
         Self {
             live: 0,
             deleted: 0,
@@ -106,33 +110,44 @@ impl Block {
         FRAME_BYTES + counts[0] + counts[1] + self.bytes.len()
     }
 
-    /// Bytes allocated.
+    /// What its allocation costs. That is never a size class larger than its length needs.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity()
+        allocated(self.bytes.len())
     }
 
-    /// Gives back room to grow: no entry will follow.
-    pub(super) fn close(&mut self) {
-        self.bytes.shrink_to_fit();
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        mover.move_vec(&mut self.bytes);
     }
 
     /// Appends an entry to the block that begins at `base`.
     pub(super) fn append(&mut self, base: StreamId, id: StreamId, pairs: Args<'_>) {
         let same = self.has_fields(pairs);
-        let out = &mut self.bytes;
-        element::push_integer(out, if same { SAME_FIELDS } else { 0 });
-        element::push_integer(out, id.ms.wrapping_sub(base.ms) as i64);
-        element::push_integer(out, id.seq.wrapping_sub(base.seq) as i64);
-        let elements = if same {
-            for value in pairs.iter().skip(1).step_by(2) {
-                element::push_bytes(out, value);
-            }
-            3 + pairs.len() / 2
+        let (flags, elements) = if same {
+            (SAME_FIELDS, 3 + pairs.len() / 2)
         } else {
-            element::push_integer(out, (pairs.len() / 2) as i64);
-            pairs.iter().for_each(|arg| element::push_bytes(out, arg));
-            4 + pairs.len()
+            (0, 4 + pairs.len())
         };
+        let (ms, seq) = (id.ms.wrapping_sub(base.ms), id.seq.wrapping_sub(base.seq));
+        let head = [flags, ms as i64, seq as i64, (pairs.len() / 2) as i64];
+        // An entry with the block's fields has neither their number nor their names.
+        let head = &head[..head.len() - usize::from(same)];
+        let strings = || {
+            pairs
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| !same || at % 2 == 1)
+                .map(|(_, string)| string)
+        };
+        let integer_bytes: usize = head
+            .iter()
+            .chain([&(elements as i64)])
+            .map(|of| element::integer_bytes(*of))
+            .sum();
+        let string_bytes: u64 = strings().map(listpack_entry_bytes).sum();
+        let out = &mut self.bytes;
+        grow(out, integer_bytes + string_bytes as usize);
+        head.iter().for_each(|of| element::push_integer(out, *of));
+        strings().for_each(|string| element::push_bytes(out, string));
         element::push_integer(out, elements as i64);
         self.live += 1;
     }

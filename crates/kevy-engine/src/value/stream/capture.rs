@@ -4,10 +4,10 @@ use super::block::Block;
 use super::pending_capture::PendingCapture;
 use super::{Stream, StreamId, rebuild};
 use crate::Effects;
+use crate::sorted_map::SortedMap;
 use crate::value::capture::{
     AnyCapture, Capturable, CaptureState, LEAST_ELEMENT_BYTES, Piece, Reader,
 };
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use core::ops::Bound::{self, Excluded, Included, Unbounded};
 use core::ops::RangeBounds;
@@ -18,7 +18,7 @@ pub(super) struct StreamCapture {
     /// The blocks that are not written.
     left: (Bound<StreamId>, Bound<StreamId>),
     /// Those of them that were changed or removed, as they were; `None` for one that is younger than the capture.
-    saved: BTreeMap<StreamId, Option<Box<Block>>>,
+    saved: BTreeMap<StreamId, Option<Block>>,
     pub(super) groups: PendingCapture,
     stage: Stage,
 }
@@ -36,7 +36,7 @@ impl CaptureState for StreamCapture {}
 impl StreamCapture {
     /// The block at `base` is about to be added, changed or removed. `block` gives what is there, if it is needed.
     #[cold]
-    pub(super) fn preserve(&mut self, base: StreamId, block: impl FnOnce() -> Option<Box<Block>>) {
+    pub(super) fn preserve(&mut self, base: StreamId, block: impl FnOnce() -> Option<Block>) {
         if self.left.contains(&base) {
             self.saved.entry(base).or_insert_with(block);
         }
@@ -45,7 +45,7 @@ impl StreamCapture {
     /// Visits about `bytes` more of the blocks; says whether that was all.
     fn visit_blocks(
         &mut self,
-        blocks: &BTreeMap<StreamId, Box<Block>>,
+        blocks: &SortedMap<StreamId, Block>,
         bytes: usize,
         mut visit: impl FnMut(StreamId, &Block),
     ) -> bool {
@@ -69,8 +69,8 @@ impl StreamCapture {
 /// Whether there was an entry `id` when the capture began. No block is written yet, so all that have changed are `saved`.
 fn existed(
     id: StreamId,
-    blocks: &BTreeMap<StreamId, Box<Block>>,
-    saved: &BTreeMap<StreamId, Option<Box<Block>>>,
+    blocks: &SortedMap<StreamId, Block>,
+    saved: &BTreeMap<StreamId, Option<Block>>,
 ) -> bool {
     let mut below = (Unbounded, Included(id));
     loop {

@@ -4,11 +4,10 @@ use super::StreamId;
 use super::block::{Block, Entry};
 use super::capture::StreamCapture;
 use super::radix::nodes_added;
-use super::tree_bytes;
+use crate::mover::Mover;
+use crate::sorted_map::SortedMap;
 use crate::value::EncodingLimits;
 use crate::value::capture::Capture;
-use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 
@@ -19,7 +18,7 @@ const LARGEST_BLOCK_BYTES: usize = 1 << 30;
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
     /// By the id of the first entry that a block had.
-    pub(super) blocks: BTreeMap<StreamId, Box<Block>>,
+    pub(super) blocks: SortedMap<StreamId, Block>,
     /// Live entries.
     length: u64,
     first_id: StreamId,
@@ -76,7 +75,7 @@ impl Entries {
             entries.length += block.live() as u64;
             entries.nodes_below_root += nodes_added(base, &entries.blocks);
             entries.block_bytes += block.heap_bytes();
-            entries.blocks.insert(base, Box::new(block));
+            entries.blocks.insert(base, block);
         }
         let length = i64::try_from(entries.length).ok()?;
         entries.added = added.unwrap_or(length);
@@ -86,7 +85,7 @@ impl Entries {
 
     /// The blocks with their first ids, in order.
     pub(crate) fn all_blocks(&self) -> impl Iterator<Item = (StreamId, &Block)> {
-        self.blocks.iter().map(|(base, block)| (*base, &**block))
+        self.blocks.iter().map(|(base, block)| (*base, block))
     }
 
     /// Number of entries.
@@ -131,25 +130,22 @@ impl Entries {
 
     /// Bytes on the heap, an estimate.
     pub(super) fn heap_bytes(&self) -> usize {
-        let count = self.blocks.len();
-        self.block_bytes
-            + count * size_of::<Block>()
-            + tree_bytes(count, size_of::<(StreamId, Box<Block>)>())
+        self.block_bytes + self.blocks.heap_bytes()
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.blocks
+            .relocate(mover, |mover, (_, block)| block.relocate(mover));
     }
 
     /// Appends an entry with the names and values `pairs`. Its id must be higher than [`Entries::last_id`].
     pub fn append(&mut self, id: StreamId, pairs: Args<'_>, limits: &EncodingLimits) {
         let value_bytes: usize = pairs.iter().map(<[u8]>::len).sum();
         let room = |block: &Block| has_room(block, value_bytes, limits);
-        if !self
-            .blocks
-            .last_entry()
-            .is_some_and(|last| room(last.get()))
-        {
+        if !self.blocks.last_mut().is_some_and(|(_, last)| room(last)) {
             self.open_block(id, pairs);
         }
-        if let Some(mut last) = self.blocks.last_entry() {
-            let (base, block) = (*last.key(), last.get_mut());
+        if let Some((&base, block)) = self.blocks.last_mut() {
             for capture in self.capture.all() {
                 capture.preserve(base, || Some(block.clone()));
             }
@@ -166,16 +162,11 @@ impl Entries {
     }
 
     fn open_block(&mut self, id: StreamId, pairs: Args<'_>) {
-        if let Some(mut last) = self.blocks.last_entry() {
-            self.block_bytes -= last.get().heap_bytes();
-            last.get_mut().close();
-            self.block_bytes += last.get().heap_bytes();
-        }
         self.preserve(id);
         self.nodes_below_root += nodes_added(id, &self.blocks);
         let block = Block::new(pairs);
         self.block_bytes += block.heap_bytes();
-        self.blocks.insert(id, Box::new(block));
+        self.blocks.insert(id, block);
     }
 
     fn remove_block(&mut self, base: StreamId) {
@@ -222,7 +213,7 @@ impl Entries {
     /// Removes old entries; says how many.
     pub fn trim(&mut self, trim: Trim) -> u64 {
         let before = self.length;
-        while let Some((&base, block)) = self.blocks.first_key_value() {
+        while let Some((&base, block)) = self.blocks.first() {
             if matches!(trim.keep, Keep::Newest(count) if self.length <= count) {
                 break;
             }
@@ -378,9 +369,7 @@ impl Entries {
         start: StreamId,
         end: StreamId,
     ) -> impl DoubleEndedIterator<Item = (&StreamId, &Block)> + Clone {
-        self.blocks
-            .range(self.block_before(start).min(end)..=end)
-            .map(|(base, block)| (base, &**block))
+        self.blocks.range(self.block_before(start).min(end)..=end)
     }
 
     /// Where the block begins that holds `id`, if it is there.

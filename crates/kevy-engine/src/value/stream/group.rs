@@ -1,8 +1,10 @@
 //! Consumer groups: who got which entries and has not acknowledged them.
 
-use super::{Entries, StreamId, tree_bytes};
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
+use super::{Entries, Name, StreamId};
+use crate::heap::{allocated_for, grow, shrink};
+use crate::mover::Mover;
+use crate::sorted_map::SortedMap;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// A consumer group.
@@ -13,17 +15,23 @@ pub struct Group {
     /// How many entries the group has read, counted from the first one ever; `None` if nobody knows.
     pub entries_read: Option<i64>,
     /// Entries delivered and not acknowledged. Invariant: each is pending for exactly the consumer it names.
-    pending: BTreeMap<StreamId, Pending>,
-    /// By number; `None` where one was removed.
+    pending: SortedMap<StreamId, Pending>,
+    /// By number; `None` where one was removed. Invariant: the last is not `None`.
     consumers: Vec<Option<Consumer>>,
-    free: Vec<ConsumerNumber>,
-    numbers: BTreeMap<Arc<[u8]>, ConsumerNumber>,
-    name_bytes: usize,
-    /// The pending entries by the time of delivery, without those that a claim has found deleted.
-    by_time: BTreeSet<(i64, StreamId)>,
+    /// Invariant: `consumers` has no `None` before this place.
+    first_free: usize,
+    numbers: SortedMap<Name, ConsumerNumber>,
+    /// The sum of the consumers' [`Consumer::heap_bytes`].
+    consumer_bytes: usize,
+    /// The pending entries by the time of delivery, without those that a claim has found deleted. Few groups are read with
+    /// `CLAIM`, so the first such read builds it.
+    by_time: Option<Box<SortedMap<(i64, StreamId), ()>>>,
     /// Set during a change of a stream that is captured: what was pending under each id that has changed, in order.
-    pub(super) replaced: Option<Vec<(StreamId, Option<Pending>)>>,
+    pub(super) replaced: Option<Box<Replaced>>,
 }
+
+pub(super) type Replaced = Vec<(StreamId, Option<Pending>)>;
+type Ids = SortedMap<StreamId, ()>;
 
 /// An entry delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,12 +51,13 @@ pub struct ConsumerNumber(pub(super) u32);
 /// A consumer of a group.
 #[derive(Clone, Debug)]
 pub struct Consumer {
-    name: Arc<[u8]>,
+    name: Name,
     /// When it last asked for something, in Unix milliseconds.
     pub seen_ms: i64,
     /// When it was last given an entry, in Unix milliseconds, if ever.
     pub active_ms: Option<i64>,
-    pending: BTreeSet<StreamId>,
+    /// `None` until it is first given an entry.
+    pending: Option<Box<Ids>>,
 }
 
 impl Consumer {
@@ -59,12 +68,24 @@ impl Consumer {
 
     /// The entries pending for it.
     pub(crate) fn pending_ids(&self) -> impl Iterator<Item = StreamId> {
-        self.pending.iter().copied()
+        self.pending
+            .iter()
+            .flat_map(|ids| ids.iter())
+            .map(|(id, ())| *id)
+    }
+
+    /// The name counts twice, since the group also has it as a key.
+    fn heap_bytes(&self) -> usize {
+        let ids = self
+            .pending
+            .as_ref()
+            .map(|ids| size_of::<Ids>() + ids.heap_bytes());
+        2 * self.name.heap_bytes() + ids.unwrap_or(0)
     }
 
     /// Number of entries pending for it.
     pub fn pending_len(&self) -> usize {
-        self.pending.len()
+        self.pending.as_ref().map_or(0, |ids| ids.len())
     }
 }
 
@@ -81,8 +102,8 @@ impl Group {
     /// The consumers, by name.
     pub fn consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
         self.numbers
-            .values()
-            .filter_map(|number| self.consumer(*number))
+            .iter()
+            .filter_map(|(_, number)| self.consumer(*number))
     }
 
     /// Number of consumers.
@@ -109,15 +130,14 @@ impl Group {
             return (number, false);
         }
         let consumer = Consumer {
-            name: Arc::from(name),
+            name: name.into(),
             seen_ms: now_ms,
             active_ms: None,
-            pending: BTreeSet::new(),
+            pending: None,
         };
-        self.name_bytes += name.len();
-        let name = Arc::clone(&consumer.name);
+        self.consumer_bytes += consumer.heap_bytes();
         let number = self.place(consumer);
-        self.numbers.insert(name, number);
+        self.numbers.insert(name.into(), number);
         (number, true)
     }
 
@@ -136,28 +156,34 @@ impl Group {
     }
 
     fn place(&mut self, consumer: Consumer) -> ConsumerNumber {
-        if let Some(number) = self.free.pop() {
-            if let Some(slot) = self.consumers.get_mut(number.0 as usize) {
-                *slot = Some(consumer);
-            }
-            return number;
+        let len = self.consumers.len();
+        let has_gaps = self.numbers.len() < len;
+        let gap = (self.first_free..len)
+            .take_while(|_| has_gaps)
+            .find(|at| self.consumers[*at].is_none());
+        if gap.is_none() {
+            grow(&mut self.consumers, 1);
+            self.consumers.push(None);
         }
-        self.consumers.push(Some(consumer));
-        ConsumerNumber(self.consumers.len() as u32 - 1)
+        let number = gap.unwrap_or(len);
+        (self.consumers[number], self.first_free) = (Some(consumer), number + 1);
+        ConsumerNumber(number as u32)
     }
 
     /// Removes a consumer and all that is pending for it; says how much that was.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let number = self.numbers.remove(name)?;
         let consumer = self.consumers.get_mut(number.0 as usize)?.take()?;
-        self.name_bytes -= name.len();
-        for id in &consumer.pending {
-            let before = self.pending.remove(id);
-            self.forget_time(*id, before);
-            self.note_replaced(*id, before);
+        self.consumer_bytes -= consumer.heap_bytes();
+        for id in consumer.pending_ids() {
+            let before = self.pending.remove(&id);
+            self.forget_time(id, before);
+            self.note_replaced(id, before);
         }
-        self.free.push(number);
-        Some(consumer.pending.len())
+        self.first_free = self.first_free.min(number.0 as usize);
+        while self.consumers.pop_if(|last| last.is_none()).is_some() {}
+        shrink(&mut self.consumers);
+        Some(consumer.pending_len())
     }
 
     /// Number of pending entries.
@@ -177,8 +203,7 @@ impl Group {
         end: StreamId,
     ) -> impl DoubleEndedIterator<Item = (StreamId, &Pending)> {
         self.pending
-            .range(start.min(end)..=end)
-            .filter(move |_| start <= end)
+            .range(start..=end)
             .map(|(id, pending)| (*id, pending))
     }
 
@@ -190,33 +215,49 @@ impl Group {
         end: StreamId,
     ) -> impl Iterator<Item = (StreamId, &Pending)> {
         self.consumer(consumer)
-            .filter(|_| start <= end)
+            .and_then(|consumer| consumer.pending.as_ref())
             .into_iter()
-            .flat_map(move |consumer| consumer.pending.range(start..=end))
-            .filter_map(|id| self.pending.get(id).map(|pending| (*id, pending)))
+            .flat_map(move |ids| ids.range(start..=end))
+            .filter_map(|(id, ())| self.pending.get(id).map(|pending| (*id, pending)))
     }
 
     /// Makes an entry pending as `pending` says, whoever had it before.
     pub fn assign(&mut self, id: StreamId, pending: Pending) {
-        let Some(consumer) = self.slot(pending.consumer) else {
+        if !self.edit_ids_of(pending.consumer, |ids| _ = ids.insert(id, ())) {
             return;
-        };
-        consumer.pending.insert(id);
+        }
         let before = self.pending.insert(id, pending);
         self.forget_time(id, before);
-        self.by_time.insert((pending.delivered_ms, id));
+        if let Some(by_time) = &mut self.by_time {
+            by_time.insert((pending.delivered_ms, id), ());
+        }
         self.note_replaced(id, before);
         let previous = before.map(|before| before.consumer);
-        if let Some(previous) = previous.filter(|previous| *previous != pending.consumer)
-            && let Some(previous) = self.slot(previous)
-        {
-            previous.pending.remove(&id);
+        if let Some(previous) = previous.filter(|previous| *previous != pending.consumer) {
+            self.edit_ids_of(previous, |ids| _ = ids.remove(&id));
         }
+    }
+
+    /// Changes which ids are pending for a consumer. Says whether there is one with this number.
+    fn edit_ids_of(&mut self, number: ConsumerNumber, change: impl FnOnce(&mut Ids)) -> bool {
+        let Some(Some(consumer)) = self.consumers.get_mut(number.0 as usize) else {
+            return false;
+        };
+        self.consumer_bytes -= consumer.heap_bytes();
+        change(consumer.pending.get_or_insert_default());
+        self.consumer_bytes += consumer.heap_bytes();
+        true
     }
 
     /// Whether [`Group::delivered_by`] may find anything.
     pub(crate) fn may_have_delivered_by(&self, latest_ms: i64) -> bool {
-        self.by_time.first().is_some_and(|(at, _)| *at <= latest_ms)
+        self.by_time
+            .as_ref()
+            .map_or(!self.pending.is_empty(), |by_time| {
+                by_time
+                    .first()
+                    .is_some_and(|((at, _), ())| *at <= latest_ms)
+            })
     }
 
     /// The pending entries that were delivered at `latest_ms` or before and still exist: at most `limit`, the longest idle
@@ -228,14 +269,21 @@ impl Group {
         limit: usize,
     ) -> Vec<(StreamId, Pending)> {
         let (mut found, mut deleted) = (Vec::new(), Vec::new());
-        for &(at, id) in self.by_time.range(..=(latest_ms, StreamId::MAX)) {
-            match entries.get(id).and(self.pending(id)) {
+        let by_time = self.by_time.get_or_insert_with(|| {
+            let mut by_time = Box::<SortedMap<_, _>>::default();
+            self.pending
+                .iter()
+                .for_each(|(id, of)| _ = by_time.insert((of.delivered_ms, *id), ()));
+            by_time
+        });
+        for (&(at, id), ()) in by_time.range(..=(latest_ms, StreamId::MAX)) {
+            match entries.get(id).and(self.pending.get(&id)) {
                 _ if found.len() == limit => break,
                 Some(pending) => found.push((id, *pending)),
                 None => deleted.push((at, id)),
             }
         }
-        deleted.iter().for_each(|of| _ = self.by_time.remove(of));
+        deleted.iter().for_each(|of| _ = by_time.remove(of));
         found
     }
 
@@ -258,15 +306,13 @@ impl Group {
         };
         self.forget_time(id, Some(pending));
         self.note_replaced(id, Some(pending));
-        if let Some(consumer) = self.slot(pending.consumer) {
-            consumer.pending.remove(&id);
-        }
+        self.edit_ids_of(pending.consumer, |ids| _ = ids.remove(&id));
         true
     }
 
     fn forget_time(&mut self, id: StreamId, before: Option<Pending>) {
-        if let Some(before) = before {
-            self.by_time.remove(&(before.delivered_ms, id));
+        if let (Some(before), Some(by_time)) = (before, &mut self.by_time) {
+            by_time.remove(&(before.delivered_ms, id));
         }
     }
 
@@ -277,10 +323,10 @@ impl Group {
     }
 
     /// The names of the consumers, by number.
-    pub(super) fn consumer_names(&self) -> Vec<Option<Arc<[u8]>>> {
+    pub(super) fn consumer_names(&self) -> Vec<Option<Name>> {
         let consumers = self.consumers.iter();
         consumers
-            .map(|slot| Some(Arc::clone(&slot.as_ref()?.name)))
+            .map(|slot| Some(slot.as_ref()?.name.clone()))
             .collect()
     }
 
@@ -290,12 +336,37 @@ impl Group {
 
     /// Bytes on the heap, an estimate.
     pub(super) fn heap_bytes(&self) -> usize {
-        // The consumers' sets together are as large as the map, and each consumer's own has at least one node.
-        tree_bytes(self.pending.len(), size_of::<(StreamId, Pending)>())
-            + tree_bytes(self.pending.len(), size_of::<StreamId>())
-            + tree_bytes(self.pending.len(), size_of::<(i64, StreamId)>())
-            + tree_bytes(self.numbers.len(), size_of::<(Arc<[u8]>, ConsumerNumber)>())
-            + self.numbers.len() * size_of::<Consumer>()
-            + self.name_bytes
+        self.pending.heap_bytes()
+            + self
+                .by_time
+                .as_ref()
+                .map_or(0, |of| size_of_val(&**of) + of.heap_bytes())
+            + self.numbers.heap_bytes()
+            + allocated_for::<Option<Consumer>>(self.consumers.len())
+            + self.consumer_bytes
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        self.pending.relocate(mover, |_, _| {});
+        if let Some(by_time) = &mut self.by_time {
+            mover.move_box(by_time);
+            by_time.relocate(mover, |_, _| {});
+        }
+        self.numbers
+            .relocate(mover, |mover, (name, _)| mover.move_bytes(name));
+        mover.part(|mover| mover.move_vec(&mut self.consumers));
+        for consumer in self.consumers.iter_mut().flatten() {
+            mover.part(|mover| {
+                mover.move_bytes(&mut consumer.name);
+                consumer
+                    .pending
+                    .iter_mut()
+                    .for_each(|ids| mover.move_box(ids));
+            });
+            consumer
+                .pending
+                .iter_mut()
+                .for_each(|ids| ids.relocate(mover, |_, _| {}));
+        }
     }
 }

@@ -1,14 +1,10 @@
 //! The capture of a stream's pending entries: two walks over each group, in the order that [`rebuild`] needs.
 
-use super::{Group, Pending, StreamId, rebuild};
+use super::{Group, Groups, Name, Pending, StreamId, rebuild};
 use crate::Effects;
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
-
-type Groups = BTreeMap<Box<[u8]>, Box<Group>>;
 
 /// Follows every change of what is pending.
 #[derive(Debug)]
@@ -21,9 +17,9 @@ pub(super) struct PendingCapture {
 
 #[derive(Debug)]
 struct GroupCapture {
-    name: Box<[u8]>,
+    name: Name,
     /// By number.
-    consumers: Vec<Option<Arc<[u8]>>>,
+    consumers: Vec<Option<Name>>,
     /// The highest id that was pending.
     last: StreamId,
     /// What was pending under the ids that have changed.

@@ -4,13 +4,13 @@
 //! leaf. What a key adds to the tree is known from its neighbours alone, so that counting takes a few look-ups per block.
 
 use super::StreamId;
-use alloc::collections::BTreeMap;
+use crate::sorted_map::SortedMap;
 
 /// Bytes of a key.
 const DEPTH: usize = 16;
 
 /// The nodes that `key` adds to the tree over `others`, which do not hold it.
-pub(super) fn nodes_added<V>(key: StreamId, others: &BTreeMap<StreamId, V>) -> usize {
+pub(super) fn nodes_added<V>(key: StreamId, others: &SortedMap<StreamId, V>) -> usize {
     let bytes = key.to_be_bytes();
     let before = others.range(..key).next_back().map(|(id, _)| *id);
     let after = others.range(key..).next().map(|(id, _)| *id);
@@ -33,7 +33,7 @@ fn shared_bytes(a: &[u8; DEPTH], b: &[u8; DEPTH]) -> usize {
 }
 
 /// At which depths other keys leave the way of `key`: a bit each.
-fn branches_of<V>(key: StreamId, keys: &BTreeMap<StreamId, V>) -> u32 {
+fn branches_of<V>(key: StreamId, keys: &SortedMap<StreamId, V>) -> u32 {
     let bytes = key.to_be_bytes();
     let mut branches = 0;
     // Every neighbour shares fewer bytes than the one before: the next one looked for lies outside of what they share.
@@ -95,7 +95,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_keys_add_is_the_tree(ids in prop::collection::btree_set(id(), 0..60), order: Vec<prop::sample::Index>) {
-            let mut blocks = BTreeMap::new();
+            let mut blocks = SortedMap::default();
             let mut ids: Vec<StreamId> = ids.into_iter().collect();
             let sorted = ids.clone();
             for index in order {

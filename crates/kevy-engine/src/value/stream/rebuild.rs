@@ -66,8 +66,8 @@ fn emit_after_entries(
 fn pending_but_gone(stream: &Stream) -> BTreeSet<StreamId> {
     let pending = stream
         .groups
-        .values()
-        .flat_map(|group| group.pending_range(StreamId::MIN, StreamId::MAX));
+        .iter()
+        .flat_map(|(_, group)| group.pending_range(StreamId::MIN, StreamId::MAX));
     pending
         .map(|(id, _)| id)
         .filter(|id| stream.entries.get(*id).is_none())

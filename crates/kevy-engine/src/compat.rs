@@ -1,0 +1,42 @@
+//! Released items that kevy itself no longer uses.
+
+use crate::Keyspace;
+use crate::keyspace::{Compaction, Entry, LARGE_VALUE_BYTES};
+use crate::mover::Mover;
+
+/// A position is `[database: 24 bits][segment: 28][position in it: 12]`.
+const DATABASE_SHIFT: u32 = 40;
+const SEGMENT_SHIFT: u32 = 12;
+
+impl Keyspace {
+    /// Moves some entries from position `from` on, which is 0 at first. Returns where to go on, `None` at the end. Large
+    /// collections stay where they are.
+    pub fn compact(&mut self, from: u64) -> Option<u64> {
+        self.compact_where(from, &mut |_| true)
+    }
+
+    /// As [`Keyspace::compact`], but moves only the entries that are selected.
+    pub fn compact_where(
+        &mut self,
+        from: u64,
+        selects: &mut dyn FnMut(&Entry) -> bool,
+    ) -> Option<u64> {
+        let mut pass = Compaction {
+            database: (from >> DATABASE_SHIFT) as u32,
+            segment: (from % (1 << DATABASE_SHIFT)) as usize >> SEGMENT_SHIFT,
+            position: from as usize % (1 << SEGMENT_SHIFT),
+            ..Compaction::default()
+        };
+        let is_small =
+            |entry: &Entry| entry.string().is_ok() || entry.memory_bytes() < LARGE_VALUE_BYTES;
+        let mut selects = |entry: &Entry| selects(entry) && is_small(entry);
+        // A position cannot say how many parts are done, so a structure that was begun is finished.
+        while self.compact_selected(&mut pass, &mut Mover::new(&|_| true), &mut selects) {
+            if pass.parts == 0 {
+                let place = (pass.segment << SEGMENT_SHIFT | pass.position) as u64;
+                return Some(u64::from(pass.database) << DATABASE_SHIFT | place);
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,147 @@
+//! Moves allocations off sparse pages, a bounded amount in each step.
+//!
+//! An allocator returns a page only when all of it is free. When deletions leave a few blocks on each of many pages, one pass that
+//! copies those blocks fills some of the pages and empties the others. A move changes an address and nothing else, so sizes and
+//! captures stay as they are.
+
+use crate::raw::{CompactBytes, address_of, reallocate};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::any::Any;
+
+/// A step ends once it has looked at so many allocations, or moved so many bytes.
+const STEP_VISITS: usize = 1280;
+const STEP_BYTES: usize = 1024 * 1024;
+/// A step cannot end inside of a part. Beyond so many bytes it leaves the rest of the part to the next pass.
+const MOST_STEP_BYTES: usize = 4 * STEP_BYTES;
+/// Larger allocations have pages of their own.
+const LARGEST_MOVED_BYTES: usize = 512 * 1024;
+
+/// One step of a pass.
+pub(crate) struct Mover<'a> {
+    /// It is given an empty slice at the address of an allocation.
+    is_sparse: &'a dyn Fn(&[u8]) -> bool,
+    /// These are freed when the step ends. Otherwise each copy would take the block of the one before.
+    originals: Vec<Box<dyn Any>>,
+    visits: usize,
+    stayed: usize,
+    moved_bytes: usize,
+    /// Of the parts of the present structure: how many an earlier step has done, how many were passed, and whether one was put off.
+    parts_done: usize,
+    parts_passed: usize,
+    is_unfinished: bool,
+}
+
+impl<'a> Mover<'a> {
+    pub(crate) fn new(is_sparse: &'a dyn Fn(&[u8]) -> bool) -> Self {
+        Self {
+            is_sparse,
+            originals: Vec::new(),
+            visits: 0,
+            stayed: 0,
+            moved_bytes: 0,
+            parts_done: 0,
+            parts_passed: 0,
+            is_unfinished: false,
+        }
+    }
+
+    pub(crate) fn moved_bytes(&self) -> usize {
+        self.moved_bytes
+    }
+
+    /// How many of the allocations that it has looked at have moved, and how many have stayed.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.originals.len(), self.stayed)
+    }
+
+    /// Whether the step has done its share.
+    #[inline]
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.visits >= STEP_VISITS || self.moved_bytes >= STEP_BYTES
+    }
+
+    /// Counts work other than looking at an allocation.
+    #[inline]
+    pub(crate) fn note_visit(&mut self) {
+        self.visits += 1;
+    }
+
+    /// Runs `visit` on a structure of which `parts_done` parts are done. Returns the new number, or `None` once all are.
+    #[inline]
+    pub(crate) fn resume(
+        &mut self,
+        parts_done: usize,
+        visit: impl FnOnce(&mut Self),
+    ) -> Option<usize> {
+        (self.parts_done, self.parts_passed, self.is_unfinished) = (parts_done, 0, false);
+        visit(self);
+        self.is_unfinished.then_some(self.parts_passed)
+    }
+
+    /// Runs `visit` on the next part of a structure, if this step is the one to do it. Parts do not nest.
+    #[inline]
+    pub(crate) fn part(&mut self, visit: impl FnOnce(&mut Self)) {
+        if self.parts_passed < self.parts_done {
+            self.parts_passed += 1;
+        } else if self.is_exhausted() && self.parts_passed > self.parts_done {
+            self.is_unfinished = true;
+        } else {
+            self.parts_passed += 1;
+            self.visits += 1;
+            visit(self);
+        }
+    }
+
+    /// Whether the allocation that holds `content` is to move. The caller then moves it, and gives the original to [`Mover::keep`].
+    #[inline]
+    pub(crate) fn wants<T: ?Sized>(&mut self, content: &T) -> bool {
+        let bytes = size_of_val(content);
+        self.visits += usize::from(bytes > 0);
+        let is_wanted = (1..=LARGEST_MOVED_BYTES).contains(&bytes)
+            && self.moved_bytes < MOST_STEP_BYTES
+            && (self.is_sparse)(address_of(content));
+        self.moved_bytes += if is_wanted { bytes } else { 0 };
+        self.stayed += usize::from(bytes > 0 && !is_wanted);
+        is_wanted
+    }
+
+    /// Puts `copy` in the place of `owner`.
+    pub(crate) fn replace<T: 'static>(&mut self, owner: &mut T, copy: T) {
+        self.keep(core::mem::replace(owner, copy));
+    }
+
+    /// Frees `original` when the step ends.
+    pub(crate) fn keep<T: 'static>(&mut self, original: T) {
+        self.originals.push(Box::new(original));
+    }
+
+    /// Moves a box, but not what its content points to.
+    pub(crate) fn move_box<T: 'static>(&mut self, boxed: &mut Box<T>) {
+        if self.wants::<T>(boxed) {
+            self.originals.push(reallocate(boxed));
+        }
+    }
+
+    /// Moves a vector, but not what its items point to.
+    pub(crate) fn move_vec<T: 'static>(&mut self, items: &mut Vec<T>) {
+        if self.wants(&items[..]) {
+            let mut moved = Vec::with_capacity(items.capacity());
+            moved.append(items);
+            self.replace(items, moved);
+        }
+    }
+
+    pub(crate) fn move_slice<T: Copy + 'static>(&mut self, items: &mut Box<[T]>) {
+        if self.wants(&items[..]) {
+            self.replace(items, items.clone());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn move_bytes<const N: usize>(&mut self, bytes: &mut CompactBytes<N>) {
+        if self.wants(bytes.heap()) {
+            self.replace(bytes, bytes.clone());
+        }
+    }
+}
