@@ -44,6 +44,8 @@ pub(super) struct Loader {
     chosen: Option<u64>,
     /// The one that what comes next is for.
     current: u64,
+    /// See [`newer::limits_entries_read`].
+    limits_entries_read: bool,
     report: Report,
     libraries: LibrarySet,
     /// The keys of unsupported types, if those are to be left out.
@@ -80,6 +82,7 @@ impl Loader {
             replayer: Replayer::default(),
             chosen,
             current: 0,
+            limits_entries_read: false,
             report: Report::default(),
             libraries: LibrarySet::default(),
             skipped: None,
@@ -158,6 +161,8 @@ impl Loader {
                 Step::Item(Item::Aux { name, value }) => {
                     let says_so = [&b"aof-base"[..], b"aof-preamble"].contains(&&*name);
                     goes_on |= says_so && *value == *b"1";
+                    self.limits_entries_read |=
+                        *name == *b"redis-ver" && newer::limits_entries_read(&value);
                 }
                 Step::Item(item) => {
                     self.take(item, &path)?;
@@ -344,7 +349,11 @@ impl Loader {
         if newer::is_delivery(args) {
             newer::count_delivery(&mut self.keyspace, self.now, args, &mut self.effects);
         }
-        match newer::without_producer(args) {
+        let limited = || {
+            newer::with_entries_read_limited(&self.keyspace, args)
+                .filter(|_| self.limits_entries_read)
+        };
+        match newer::without_producer(args).or_else(limited) {
             Some(_) if newer::is_repeated_entry(args) => Ok(()),
             Some(plain) => self.run(plain.args()),
             None => self.run(args),

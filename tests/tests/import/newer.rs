@@ -77,6 +77,32 @@ fn files_of_redis_8_are_imported() {
 }
 
 #[test]
+fn the_entries_read_of_a_group_are_limited_as_redis_8_did_when_it_logged_them() {
+    let (files, mut log) = (directory(), fs::read(sample("redis-8.8.rdb")).unwrap());
+    for request in [
+        "SELECT 0",
+        "XADD new 1-1 f v",
+        "XGROUP CREATE new g 0 ENTRIESREAD 9",
+    ] {
+        let words: Vec<_> = request
+            .split(' ')
+            .map(|word| format!("${}\r\n{word}\r\n", word.len()))
+            .collect();
+        log.extend(format!("*{}\r\n{}", words.len(), words.concat()).bytes());
+    }
+    let path = files.path().join("appendonly.aof");
+    fs::write(&path, log).unwrap();
+    let server = Spec::threads(2)
+        .durable()
+        .start_in(import(&text(&path), &[]).0);
+    let groups = server.connect().run("XINFO GROUPS new");
+    assert_eq!(
+        groups.items()[0].items()[8..10],
+        [Reply::bulk("entries-read"), Reply::Integer(1)]
+    );
+}
+
+#[test]
 fn files_of_valkey_9_are_imported() {
     for name in ["valkey-9.1.rdb", "valkey-9.1.aof"] {
         let (data, _) = import(&text(&sample(name)), &[]);

@@ -263,6 +263,27 @@ fn what_redis_8_propagates_for_streams_is_applied_and_logged() {
 }
 
 #[test]
+fn a_field_that_was_persisted_just_before_its_deadline_stays_although_the_request_arrives_late() {
+    let (kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
+    primary.attach(&kevy);
+    primary.send_snapshot(SNAPSHOT.len());
+    let passed = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() - 1;
+    // The primary removes `gone` later, so only `kept` was alive there.
+    primary.send(&format!(
+        "SELECT 1; HSET h kept 1 gone 1 live 1; HPEXPIREAT h {passed} FIELDS 2 kept gone; HEXPIRE h 999 FIELDS 1 live; \
+         HPERSIST h FIELDS 3 kept gone live; HDEL h gone; SELECT 0"
+    ));
+    let mut client = kevy.connect();
+    run(&mut client, "SELECT 1");
+    let expected = [-1, -2, -1].map(Reply::Integer);
+    let is_persisted =
+        || (client.run("HTTL h FIELDS 3 kept gone live").items() == expected).then_some(());
+    process::poll(is_persisted).unwrap();
+    primary.send("SET later 1");
+    process::poll(|| (kevy.connect().run("GET later") == Reply::bulk("1")).then_some(())).unwrap();
+}
+
+#[test]
 fn the_earlier_data_stays_usable_until_a_snapshot_is_whole_and_can_be_loaded() {
     let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
     let restart = |end: fn(&mut Node)| move |kevy: &mut Node| (end(kevy), kevy.start_again()).1;

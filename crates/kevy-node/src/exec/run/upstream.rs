@@ -10,20 +10,22 @@ use crate::shard::Shard;
 use crate::store::Dependencies;
 use bytes::BytesMut;
 use kevy_engine::commands::copy_database;
-use kevy_engine::keyspace::{Entry, Expiry, ExpiryMode};
+use kevy_engine::keyspace::{Expiry, ExpiryMode};
 use kevy_engine::number::integer;
 use kevy_engine::rdb::Decoded;
 use kevy_engine::rdb::file::{FileReader, Item, KeyItem, Step};
 use kevy_engine::redis_aof::newer;
-use kevy_engine::value::{Collection, Stream};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
-use kevy_proto::time::Now;
+use kevy_proto::time::{Now, UnixMillis};
 use kevy_replicate::psync::Work;
+use std::collections::VecDeque;
 
 /// After how many bytes a turn applies no more, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
+/// How many bytes of shortened `HPERSIST` requests wait for their second look. Further requests are applied whole.
+const SHORTENED_BYTES: usize = 16 * 1024 * 1024;
 /// Commands that change nothing that kevy has.
 const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
@@ -35,8 +37,19 @@ pub(in crate::exec) struct Applier {
     /// The stream's `SELECT`. It outlasts a partial resync.
     database: u32,
     snapshot: Option<Box<Snapshot>>,
-    /// The primary lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added, but propagates it as it was given.
+    /// See [`newer::limits_entries_read`].
     limits_entries_read: bool,
+    /// The `HPERSIST` requests of which fields were left out, the oldest first: their arrival, their database, and the whole request.
+    shortened: VecDeque<(UnixMillis, u32, RequestBuffer)>,
+    shortened_bytes: usize,
+}
+
+impl Applier {
+    /// Whether the primary has had the time to remove the fields that were left out of the oldest `HPERSIST`.
+    fn has_due_persist(&self, now: Now) -> bool {
+        let oldest = self.shortened.front();
+        oldest.is_some_and(|(arrival, ..)| now.unix.0 - arrival.0 > newer::FIELD_REMOVAL_MS)
+    }
 }
 
 #[derive(Debug)]
@@ -58,7 +71,8 @@ enum Action {
 impl Shard {
     /// Whether there is something to apply, and the logs take it. Otherwise the link is not read, and the primary holds it.
     pub(crate) fn has_work_from_redis(&self) -> bool {
-        let has_work = Replication::has_redis_work;
+        let has_due_persist = self.exec.upstream.has_due_persist(self.env.now());
+        let has_work = |of: &Replication| of.has_redis_work(has_due_persist);
         let is_able = |it: &crate::store::Admission| !it.is_congested && !it.has_log_fault;
         self.replication.as_deref().is_some_and(has_work)
             && is_able(self.stores.published_admission())
@@ -95,7 +109,7 @@ impl Shard {
     }
 
     fn apply_share(&mut self) {
-        let mut spent_bytes = 0;
+        let mut spent_bytes = self.complete_persists();
         while spent_bytes < self.env.large_value_bytes().unwrap_or(BYTES_PER_TURN)
             && let Some(replication) = &mut self.replication
             && let Some(work) = replication.poll_redis_work(&self.env)
@@ -118,9 +132,39 @@ impl Shard {
         }
     }
 
+    /// Persists the fields that were taken for expired, and that the primary has not removed since. Returns the bytes of the requests.
+    fn complete_persists(&mut self) -> usize {
+        let (selected, mut spent_bytes) = (self.exec.upstream.database, 0);
+        while spent_bytes < BYTES_PER_TURN
+            && self.exec.upstream.has_due_persist(self.env.now())
+            && let Some((arrival, database, request)) = self.exec.upstream.shortened.pop_front()
+        {
+            self.exec.upstream.shortened_bytes -= request.len_bytes();
+            spent_bytes += request.len_bytes();
+            self.exec.upstream.database = database;
+            let keyspace = self.keyspace_of(request.args().at(1));
+            if let Some(rest) = newer::with_fields_due_by(keyspace, arrival, request.args()) {
+                let applied = self.apply_requests(&[rest]);
+                debug_assert_eq!(applied, Ok(()), "the key holds a hash");
+            }
+        }
+        self.exec.upstream.database = selected;
+        spent_bytes
+    }
+
+    /// The keyspace that holds `key`, with the stream's database selected.
+    fn keyspace_of(&mut self, key: &[u8]) -> &Keyspace {
+        let store = self.stores.get(self.env.map().owner_of_key(key));
+        store.database(self.exec.upstream.database)
+    }
+
     fn begin_loading_snapshot(&mut self) -> Result<(), String> {
         let limits = self.stores.own().keyspace.encoding_limits();
         self.exec.upstream.database = 0;
+        (
+            self.exec.upstream.shortened,
+            self.exec.upstream.shortened_bytes,
+        ) = (VecDeque::new(), 0);
         self.exec.upstream.snapshot = Some(Box::new(Snapshot {
             reader: FileReader::new(limits),
             database: 0,
@@ -171,8 +215,7 @@ impl Shard {
                 }
             }
             Item::Aux { name, value } if *name == *b"redis-ver" => {
-                let major = value.split(|byte| *byte == b'.').next().unwrap_or_default();
-                self.exec.upstream.limits_entries_read = matches!(integer(major), Ok(8..));
+                self.exec.upstream.limits_entries_read = newer::limits_entries_read(&value);
             }
             Item::Function(code) => {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
@@ -304,24 +347,25 @@ impl Shard {
         Ok(())
     }
 
-    /// An `XGROUP CREATE` or `SETID` with the `ENTRIESREAD` that the primary has made of it.
     fn with_entries_read_limited(&mut self, args: Args<'_>) -> Option<RequestBuffer> {
-        if !self.exec.upstream.limits_entries_read || !args.at(0).eq_ignore_ascii_case(b"XGROUP") {
+        let is_limited =
+            self.exec.upstream.limits_entries_read && args.at(0).eq_ignore_ascii_case(b"XGROUP");
+        let key = args.get(2).filter(|_| is_limited)?;
+        newer::with_entries_read_limited(self.keyspace_of(key), args)
+    }
+
+    /// An `HPERSIST` without the fields that had probably expired at the primary. Those get a second look later.
+    fn shorten_persist(&mut self, args: Args<'_>) -> Option<RequestBuffer> {
+        if self.exec.upstream.shortened_bytes >= SHORTENED_BYTES {
             return None;
         }
-        let is_option = |at: &usize| args.at(*at).eq_ignore_ascii_case(b"ENTRIESREAD");
-        let value_at = (5..args.len()).rfind(is_option)? + 1;
-        let read = integer(args.get(value_at)?).ok()?;
-        let store = self.stores.get(self.env.map().owner_of_key(args.at(2)));
-        let added = match store.database(self.exec.upstream.database).held(args.at(2)) {
-            Some(Entry::Object(object)) => Stream::view(object.value())?.entries().added(),
-            Some(Entry::String(_)) | None => 0,
-        };
-        let limited = read.min(added).to_string();
-        let head = args.iter().take(value_at).chain([limited.as_bytes()]);
-        Some(RequestBuffer::from_slices(
-            head.chain(args.iter().skip(value_at + 1)),
-        ))
+        let shortened = self.edit_key(args, newer::without_expired_fields)?;
+        let (applier, whole) = (&mut self.exec.upstream, RequestBuffer::from_args(args));
+        applier.shortened_bytes += whole.len_bytes();
+        applier
+            .shortened
+            .push_back((self.env.now().unix, applier.database, whole));
+        Some(shortened)
     }
 
     /// Changes the key at argument 1 without a command.
@@ -352,7 +396,7 @@ impl Shard {
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
         let shortened = (command.name == "hpersist")
-            .then(|| self.edit_key(args, newer::without_expired_fields))
+            .then(|| self.shorten_persist(args))
             .flatten();
         let applied = shortened.as_ref().map_or(args, RequestBuffer::args);
         self.run_command(command, applied, RespVersion::V2, &mut reply);

@@ -115,7 +115,8 @@ impl Replication {
     }
 
     /// Whether something of the primary's can be applied. A replica's snapshot waits until the checkpoint is on disk.
-    pub(crate) fn has_redis_work(&self) -> bool {
+    /// `has_own` says that the shard has changes of its own for the primary's keys.
+    pub(crate) fn has_redis_work(&self, has_own: bool) -> bool {
         let Some(psync) = self.psync() else {
             return false;
         };
@@ -129,13 +130,13 @@ impl Replication {
             && if psync.is_installing() {
                 self.spool.has_work() && may_load
             } else {
-                psync.has_work() && !psync.is_loading()
+                (has_own || psync.has_work()) && !psync.is_loading()
             }
     }
 
     /// The next thing to apply. [`Self::end_redis_work`] must follow.
     pub(crate) fn poll_redis_work(&mut self, env: &Env) -> Option<Work> {
-        let has_work = self.has_redis_work();
+        let has_work = self.has_redis_work(false);
         let redis = self.redis.as_mut().filter(|_| has_work)?;
         let psync = redis.psync.as_mut()?;
         if !psync.is_installing() {
