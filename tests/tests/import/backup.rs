@@ -206,6 +206,19 @@ fn a_primary_without_a_majority_is_backed_up_only_on_request() {
 }
 
 #[test]
+fn a_follower_of_a_scope_whose_writer_is_down_is_backed_up_only_on_request() {
+    let mut members = Members::new(3, 1, "");
+    members.set_scopes("app:=a", "");
+    let mut members = members.start_all();
+    let writer = members.writer_of("app:k");
+    run(&mut members.connect(writer), "SET app:k v");
+    members.await_reply(1, "GET app:k", |reply| *reply == Reply::bulk("v"));
+    members.kill(writer);
+    let files = stale_backup(members.port(1), "no link to the writer of a scope");
+    assert_eq!(in_redis(files).connect().run("GET app:k"), Reply::bulk("v"));
+}
+
+#[test]
 fn a_stalled_reader_holds_up_nobody_and_gets_its_moment() {
     let server = Spec::threads(2).durable().start();
     let mut client = server.connect();

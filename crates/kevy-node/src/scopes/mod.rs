@@ -152,6 +152,18 @@ impl Scoping {
         Some(ErrorReply::Other(text.into()))
     }
 
+    /// The other members that write scopes of which this one has a copy.
+    pub(crate) fn followed_writers(&self) -> Vec<kevy_proto::election::NodeId> {
+        let Some(view) = &self.view else {
+            return Vec::new();
+        };
+        let writer = |(scope, _)| match (view.answer_read(scope), view.posture(scope)) {
+            (kevy_scope::Answer::Here, Posture::Elsewhere(writer)) => Some(writer),
+            _ => None,
+        };
+        self.router.table().iter().filter_map(writer).collect()
+    }
+
     /// What this member has of each scope (`open`, `complete` or `none`), and its prefix. That of the keys under no scope is empty.
     pub(crate) fn copies_for_backup(&self) -> Result<Vec<(&'static str, String)>, ErrorReply> {
         let (view, table) = (self.view.as_ref().ok_or(STARTING)?, self.router.table());

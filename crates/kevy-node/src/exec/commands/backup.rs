@@ -212,11 +212,25 @@ impl Shard {
             .or_else(|| {
                 self.is_cut_off()
                     .then_some("it has no link to a majority of its group")
+            })
+            .or_else(|| {
+                self.follows_absent_writer()
+                    .then_some("it has no link to the writer of a scope")
             })?;
         let text = format!(
             "NOMASTERLINK this server's data may be stale: {reason}. Back up another server, or use kevy backup --allow-stale"
         );
         Some(ErrorReply::Other(text.into()))
+    }
+
+    fn follows_absent_writer(&self) -> bool {
+        let (Some(group), Some(scopes)) = (&self.shared.group, &self.scopes) else {
+            return false;
+        };
+        let (view, writers) = (group.view(), scopes.followed_writers());
+        view.members()
+            .iter()
+            .any(|member| !member.is_up && writers.contains(&member.id))
     }
 
     /// Whether this member takes itself for a writer, although the others may have replaced it.
