@@ -46,6 +46,8 @@ impl Counted {
         let mut control = Control::connect(running.addr)?;
         // Periodic work grows with the wall time, and so with the load of the machine.
         control.call(&["CONFIG", "SET", "hz", "1"])?;
+        // The memory of valgrind itself would pass for gaps in the heap.
+        control.call(&["CONFIG", "SET", "activedefrag", "no"])?;
         Ok(Self {
             control,
             running,

@@ -15,7 +15,7 @@ pub const CONSTANTS: [Constant; 12] = [
         name: "activedefrag",
         value: "no",
         live: Live::Fixed("Active defragmentation cannot be enabled: kevy has no such setting"),
-        about: "The allocator is not defragmented.",
+        about: "In a server, the row of this name takes its place.",
         ..CONSTANT
     },
     Constant {

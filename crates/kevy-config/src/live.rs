@@ -469,7 +469,7 @@ mod tests {
     ];
 
     const POLICIES: &str = "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, \
-                            volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-tinylfu";
+                            volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-tinylfu";
 
     #[test]
     fn refusals_are_worded_as_in_redis() {

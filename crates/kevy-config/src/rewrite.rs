@@ -289,7 +289,7 @@ mod tests {
             };
             let mut wanted = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
             let changes = "shutdown-timeout 7 stop-writes-on-bgsave-error no masterauth secret scrub-rate 2mb \
-                lfu-log-factor 3 lfu-decay-time 0 maxmemory-clients 5% maxmemory-policy allkeys-tinylfu";
+                lfu-log-factor 3 lfu-decay-time 0 maxmemory-clients 5% activedefrag no maxmemory-policy allkeys-tinylfu";
             wanted
                 .config_set(&changes.split(' ').map(str::as_bytes).collect::<Vec<_>>())
                 .unwrap();

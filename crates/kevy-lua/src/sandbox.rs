@@ -159,10 +159,11 @@ impl Vm {
         Err(ErrorReply::quoting(before, &text, ""))
     }
 
-    /// Forgets all compiled scripts.
+    /// Forgets all compiled scripts, and frees them.
     pub fn forget_scripts(&mut self) {
         self.scripts = HashMap::default();
         self.lasting.keeper.release_dropped(&mut self.state.stack());
+        self.state.collect_garbage();
         self.collect_above_bytes = KEPT_GARBAGE_BYTES;
     }
 
@@ -198,7 +199,6 @@ impl Vm {
         self.state.collect_garbage();
         if self.used_bytes() > COMPILED_BYTES && !self.scripts.is_empty() {
             self.forget_scripts();
-            self.state.collect_garbage();
         }
         // In proportion to what is alive, so that collections cost a constant per allocated byte.
         let alive = self.used_bytes();

@@ -114,6 +114,20 @@ impl Decoder {
         self.limits.bulk_bytes = bulk_bytes;
     }
 
+    /// What it holds on the heap, in bytes.
+    #[doc(hidden)]
+    pub fn heap_bytes(&self) -> usize {
+        self.spans.capacity() * size_of::<Span>() + self.scratch.capacity()
+    }
+
+    /// Between requests, forgets the last one and frees what a large one has made it allocate.
+    #[doc(hidden)]
+    pub fn release_memory(&mut self) {
+        if self.is_idle() {
+            self.forget();
+        }
+    }
+
     /// Looks for a request at the start of `buffer`.
     ///
     /// # Errors

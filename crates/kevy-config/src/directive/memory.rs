@@ -30,7 +30,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "maxmemory-policy",
         kind: choice!(server.maxmemory_policy: MaxmemoryPolicy),
         expects: Some(
-            "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction, allkeys-tinylfu",
+            "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-tinylfu",
         ),
         live: Live::Yes,
         about: "Which keys are evicted at maxmemory.",

@@ -1,12 +1,18 @@
 //! A row of the table, whichever part of the [`Configuration`] holds its value.
 
 use super::{Directive, Live, directives, startup};
-use crate::eviction::{POLICIES, TINY_LFU};
+use crate::eviction::{POLICIES, base_policy};
 use crate::file::toml_value_text;
 use crate::kind::{Invalid, Kind, optional_addresses, toml_string};
-use crate::{Configuration, MaxmemoryPolicy, Settings, Startup};
+use crate::{Configuration, Settings, Startup};
 use std::borrow::Cow;
 use toml::de::DeValue;
+
+fn policy_name(of: &Configuration) -> &'static str {
+    of.startup
+        .eviction
+        .policy_name(of.settings.server.maxmemory_policy)
+}
 
 /// Any setting.
 #[derive(Clone, Copy, Debug)]
@@ -103,9 +109,7 @@ impl Row {
         startup: &mut Startup,
         text: &str,
     ) -> Result<(), Invalid> {
-        let is_tiny_lfu = self.is_policy() && text.eq_ignore_ascii_case(TINY_LFU);
         match self.0 {
-            _ if is_tiny_lfu => settings.server.maxmemory_policy = MaxmemoryPolicy::AllkeysLfu,
             // kevy always logs what needs attention.
             Part::Settings(row)
                 if row.name == "loglevel" && text.eq_ignore_ascii_case("nothing") =>
@@ -116,6 +120,7 @@ impl Row {
                 settings.server.unixsocket = None;
             }
             Part::Settings(row) if self.is_policy() => {
+                let text = base_policy(text).map_or(text, |base| base.name());
                 (row.kind.set(settings, text)).map_err(|_| Invalid::NotOneOf(POLICIES))?;
             }
             Part::Settings(row) => row.kind.set(settings, text)?,
@@ -124,7 +129,7 @@ impl Row {
         if self.is_addresses() {
             startup.optional_addresses = optional_addresses(text);
         } else if self.is_policy() {
-            startup.eviction.is_tiny_lfu = is_tiny_lfu;
+            startup.eviction.set_policy(text);
         }
         Ok(())
     }
@@ -132,7 +137,7 @@ impl Row {
     /// The value as `CONFIG GET` shows it under one of the row's names.
     pub(crate) fn redis_text(self, of: &Configuration, name: &str) -> String {
         let text = match self.0 {
-            _ if self.is_policy() && of.startup.eviction.is_tiny_lfu => TINY_LFU.into(),
+            _ if self.is_policy() => policy_name(of).into(),
             Part::Settings(row) => row.redis_text(&of.settings, name),
             Part::Startup(row) => row.redis_text(&of.startup, name),
         };
@@ -147,7 +152,7 @@ impl Row {
     /// The value as a TOML literal; `None` if it is not set.
     pub(crate) fn toml_text(self, of: &Configuration) -> Option<String> {
         let text = match self.0 {
-            _ if self.is_policy() && of.startup.eviction.is_tiny_lfu => Some(toml_string(TINY_LFU)),
+            _ if self.is_policy() => Some(toml_string(policy_name(of))),
             Part::Settings(row) => row.kind.toml_text(&of.settings),
             Part::Startup(row) => row.kind.toml_text(&of.startup),
         };

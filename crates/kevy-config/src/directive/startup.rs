@@ -69,6 +69,17 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
     },
     Directive {
         section: "server",
+        key: "activedefrag",
+        name: "activedefrag",
+        kind: Kind::Switch(Field {
+            read: |startup| Some(startup.eviction.active_defrag),
+            write: |startup, is_on| startup.eviction.active_defrag = is_on,
+        }),
+        about: "Move keys and values in the background, so that the gaps between them go back to the system.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
         key: "lfu_log_factor",
         name: "lfu-log-factor",
         kind: Kind::Integer {

@@ -4,7 +4,7 @@
 use super::file::{KEVY_ONLY, lines, split_line};
 use super::takes_several_words;
 use crate::directive::{Row, rows};
-use crate::eviction::TINY_LFU;
+use crate::eviction::base_policy;
 use crate::replication::CLIENT_PORT_SCHEME;
 use crate::rewrite::{must_write, resolved};
 use crate::{Configuration, ReplicationRole};
@@ -133,7 +133,9 @@ fn lines_of(row: Row, wanted: &Configuration, text: &str) -> Vec<String> {
         return vec![kevy_line];
     };
     let value = match row.redis_text(wanted, name) {
-        value if name == "maxmemory-policy" && value == TINY_LFU => "allkeys-lfu".into(),
+        value if name == "maxmemory-policy" => {
+            base_policy(&value).map_or(value, |base| base.name().into())
+        }
         value => value,
     };
     let mut new = vec![line_of(name, &value, may_have_spaces)];

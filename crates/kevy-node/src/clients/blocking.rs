@@ -62,6 +62,19 @@ pub(crate) struct Blocked {
     _counted: Arc<()>,
 }
 
+impl Blocked {
+    /// What its request and its places in the stores take, by estimate.
+    pub(super) fn memory_bytes(&self) -> usize {
+        /// A queue of one waiter, and its share of the tables.
+        const KEY_BYTES: usize = 400;
+        let words = self
+            .waiter
+            .iter()
+            .flat_map(|waiter| waiter.request.args().iter());
+        words.map(|word| KEY_BYTES + 3 * word.len()).sum()
+    }
+}
+
 impl Clients {
     /// Lets a session wait; after `timeout` it is told `timeout_reply`.
     pub(crate) fn block_for(
@@ -89,6 +102,10 @@ impl Clients {
     #[inline]
     pub(crate) fn has_ready_keys(&self) -> bool {
         !self.blocking.ready.is_empty()
+    }
+
+    pub(super) fn release_ready_buffer(&mut self) {
+        self.blocking.ready.shrink_to_fit();
     }
 
     /// The next changed key that has waiters.

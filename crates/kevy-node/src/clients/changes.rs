@@ -221,10 +221,9 @@ impl Clients {
         key: &[u8],
         cause: Option<ConnectionId>,
     ) {
-        let Some((key, readers)) = stores.get(id).tracking.take_readers(key) else {
+        let Some((key, mut readers)) = stores.get(id).tracking.take_readers(key) else {
             return;
         };
-        let mut readers = Vec::from_iter(readers);
         let keys = [(key.clone(), cause)];
         readers.retain(|reader| !self.redirect_invalidation(*reader, &keys, false));
         if !readers.is_empty() {

@@ -9,6 +9,9 @@ use kevy_proto::resp::Limits;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
+/// An idle client's input of up to this length moves to a buffer of its size.
+const COPIED_INPUT_BYTES: usize = 16 * 1024;
+
 impl Clients {
     /// Lets the decoders of sessions refuse arguments longer than `proto_max_bulk_len`.
     pub(crate) fn bound_requests(&mut self, env: &Env) {
@@ -56,13 +59,23 @@ impl Clients {
             .collect()
     }
 
-    /// Frees the empty output buffers of clients that have sent no request for `idle`.
-    pub(crate) fn release_idle_buffers(&mut self, now: Instant, idle: Duration) {
+    /// Frees what large requests have left behind, and the empty buffers of clients that have sent no request for `idle`.
+    pub(crate) fn release_idle_buffers(&mut self, env: &Env, idle: Duration) {
+        let now = env.now().monotonic;
+        self.release_mail_buffers(env);
+        self.release_ready_buffer();
+        self.resumed.shrink_to_fit();
+        self.leftovers.shrink_to_fit();
         for session in self.sessions.iter_mut().flatten() {
+            session.decoder.release_memory();
             if now.saturating_since(session.client.last_request) < idle {
                 continue;
             }
             session.replies.release_buffer();
+            // The first bytes of a request may lie at the end of the large buffer of the one before.
+            if (1..=COPIED_INPUT_BYTES).contains(&session.input.len()) {
+                session.input = session.input[..].into();
+            }
         }
     }
 

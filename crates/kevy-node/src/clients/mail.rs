@@ -243,6 +243,22 @@ pub(super) struct Post {
 }
 
 impl Clients {
+    /// Frees the room that a unit with much mail has taken.
+    pub(super) fn release_mail_buffers(&mut self, env: &Env) {
+        self.post.outgoing.shrink_to_fit();
+        self.post.overflowing.shrink_to_fit();
+        if let Some(own) = self
+            .shared
+            .mailboxes
+            .routes
+            .lock()
+            .boxes
+            .get_mut(env.id().index())
+        {
+            own.mail.shrink_to_fit();
+        }
+    }
+
     /// Adds to the mail of the unit at work.
     pub(super) fn mail(&mut self, to: Address, mail: Mail) {
         self.post.outgoing.push((to, mail));

@@ -60,6 +60,19 @@ impl Session {
             + self.subscribed.memory_bytes()
     }
 
+    /// The same with the session itself, and with the unused room in its buffers.
+    fn held_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.memory_bytes()
+            + self
+                .blocked
+                .as_ref()
+                .map_or(0, |blocked| blocked.memory_bytes())
+            + self.decoder.heap_bytes()
+            + (self.input.capacity() - self.input.len())
+            + self.replies.spare_bytes()
+    }
+
     /// A backup is produced only as fast as it is read.
     pub(super) fn is_evictable(&self) -> bool {
         !(self.client.no_evict || self.sync.is_sending)
@@ -156,7 +169,7 @@ impl Clients {
             .fold(Buffers::default(), |sum, session| Buffers {
                 largest_input: sum.largest_input.max(session.input_bytes()),
                 largest_output: sum.largest_output.max(session.replies.len_bytes()),
-                all: sum.all + session.memory_bytes(),
+                all: sum.all + session.held_bytes(),
                 subscribers: sum.subscribers + usize::from(session.subscribed.any()),
                 watchers: sum.watchers + usize::from(!session.watched.is_empty()),
             })

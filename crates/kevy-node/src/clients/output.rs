@@ -22,6 +22,11 @@ impl Output {
         self.chunk_bytes + self.tail.len()
     }
 
+    /// The unused room in its buffers.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.tail.capacity() - self.tail.len() + self.chunks.capacity() * size_of::<Bytes>()
+    }
+
     /// The buffer at the end, to be appended to.
     #[inline]
     pub(super) fn tail_mut(&mut self) -> &mut BytesMut {

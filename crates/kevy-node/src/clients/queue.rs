@@ -3,7 +3,7 @@
 use kevy_proto::resp::{Args, RequestBuffer};
 
 /// What a queued command is counted with beside its arguments, in bytes.
-const OVERHEAD_BYTES: usize = 64;
+const OVERHEAD_BYTES: usize = 104;
 
 /// Commands of a session that wait for `EXEC`. `client_query_buffer_limit` bounds it.
 #[derive(Debug, Default)]

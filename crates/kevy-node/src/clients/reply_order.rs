@@ -94,6 +94,13 @@ impl ReplyOrder {
         }
     }
 
+    /// What it holds beyond the bytes of its replies.
+    pub(crate) fn spare_bytes(&self) -> usize {
+        self.output.spare_bytes()
+            + self.waiting.capacity() * size_of::<Place>()
+            + self.held.capacity() * size_of::<(u64, u64)>()
+    }
+
     /// Counts a request that was replied to directly.
     pub fn count_direct(&mut self) {
         debug_assert!(
@@ -274,6 +281,8 @@ impl ReplyOrder {
 
     /// Frees the buffer if it is empty. It may be much larger than its capacity says, which leaves out what was sent.
     pub(crate) fn release_buffer(&mut self) {
+        self.waiting.shrink_to_fit();
+        self.held.shrink_to_fit();
         if self.output.len() == 0 {
             self.output = Output::default();
         }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) mod directory;
 
 /// What a subscription costs beside its name, by estimate.
-const SUBSCRIPTION_BYTES: usize = 128;
+const SUBSCRIPTION_BYTES: usize = 448;
 
 /// What is subscribed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -92,6 +92,19 @@ impl Exec {
         self.allows_attachments = true;
     }
 
+    /// Frees the buffers that a request with many keys has grown.
+    pub(crate) fn release_buffers(&mut self) {
+        if !self.is_busy && !self.is_attending {
+            self.plan = kevy_engine::executor::Plan::default();
+            self.unit.wanted.sort_unstable();
+            self.unit.wanted.dedup();
+            self.unit.wanted.shrink_to_fit();
+            self.attachments.shrink_to_fit();
+            self.prefetcher.release_buffers();
+            self.batches.release_buffers();
+        }
+    }
+
     /// Whether a session has used up its time slice in this turn.
     pub(crate) fn has_yielded(&self, slot: Slot) -> bool {
         self.yielded.contains(&slot)

@@ -36,6 +36,16 @@ pub enum Failure {
     Failed,
 }
 
+/// What compaction has done.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CompactionStats {
+    pub(crate) is_running: bool,
+    /// Allocations that it has moved, and those that it has looked at and left.
+    pub(crate) moved: u64,
+    pub(crate) stayed: u64,
+    pub(crate) time: Duration,
+}
+
 /// Counters when the last sample was taken.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sampled {
@@ -116,6 +126,9 @@ pub struct Stats {
     pub(crate) pubsub_clients: usize,
     pub(crate) watching_clients: usize,
     pub(crate) watched_keys: usize,
+    /// In a summary: what the table of tracked keys takes.
+    pub(crate) tracking_bytes: usize,
+    pub(crate) compaction: CompactionStats,
     /// How many turns there were.
     pub(crate) turns: u64,
     /// How long all turns took together.
@@ -172,6 +185,8 @@ impl Stats {
             pubsub_clients: 0,
             watching_clients: 0,
             watched_keys: 0,
+            tracking_bytes: 0,
+            compaction: CompactionStats::default(),
             turns: 0,
             busy: Duration::ZERO,
             sync_lag: Duration::ZERO,

@@ -12,7 +12,7 @@ pub(crate) const CACHED_SCRIPTS: usize = 65_536;
 /// The same in bytes.
 pub(crate) const CACHED_SCRIPT_BYTES: usize = 64 * 1024 * 1024;
 /// What a script costs beside its text, in bytes, by estimate.
-const SCRIPT_OVERHEAD_BYTES: usize = 128;
+const SCRIPT_OVERHEAD_BYTES: usize = 448;
 
 /// How many texts [`RecentDigests`] has, and of how many bytes each at most.
 const RECENT_SCRIPTS: usize = 16;

@@ -94,6 +94,13 @@ impl Scripts {
         }
     }
 
+    /// Drops this shard's copies of the scripts that the cache has forgotten, without waiting for the next call.
+    pub(crate) fn release_forgotten(&mut self) {
+        if self.known_version != self.version() {
+            self.look_up(&[0; size_of::<Digest>()]);
+        }
+    }
+
     fn look_up(&mut self, digest: &Digest) -> Option<Analysis> {
         if let Some((last, analysis)) = &self.last_known
             && last == digest

@@ -52,6 +52,7 @@ impl Shard {
         self.wake_claimers();
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
+        self.own_store().shrink_tables();
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();

@@ -10,6 +10,7 @@
 mod answer;
 mod broadcast;
 mod claims;
+mod compaction;
 mod connections;
 mod cron;
 mod departure;
@@ -309,7 +310,6 @@ impl Shard {
             || self.forwarding().is_some_and(Forwarding::has_replies)
             || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
             || self.has_expiry_backlog()
-            || self.lifecycle.memory.is_compacting()
             || !self.stores.due_logs().is_empty()
             || self.env.has_wakes()
             || self.clients.has_events()
@@ -332,6 +332,7 @@ impl Shard {
                 .redis_replicas_deadline(&self.env, &self.stores, &self.clients),
             self.stores.redis_cut_deadline(),
             self.lifecycle.keeper.deadline(),
+            self.lifecycle.memory.deadline(),
         ];
         let cron = self.lifecycle.next_cron;
         Instant::earliest(&others).map_or(cron, |due| due.min(cron))

@@ -15,6 +15,7 @@ use std::collections::BTreeMap as Map;
 use std::fmt::Write;
 use std::sync::Arc;
 
+mod accounting_tests;
 mod administration_tests;
 mod batch_tests;
 mod blocking_tests;

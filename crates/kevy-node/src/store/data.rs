@@ -8,6 +8,7 @@ use super::redis_feed::Tap;
 use super::waiters::Waiters;
 use super::watches::Watches;
 use crate::base::Env;
+use hashbrown::HashMap;
 use kevy_config::eviction::Eviction;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
@@ -16,6 +17,7 @@ use kevy_member::Written;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
 /// What one latch guards. Each part keeps its own invariants; commands borrow several at once.
@@ -90,6 +92,19 @@ impl Store {
         }
     }
 
+    /// What `maxmemory` counts of it: the keys that this node writes, and who has cached which keys.
+    #[inline]
+    pub(super) fn own_bytes(&self) -> usize {
+        self.keyspace.own_usage().bytes + self.tracking.heap_bytes()
+    }
+
+    /// Shrinks the tables of watched, cached and awaited keys once most of those have gone.
+    pub(crate) fn shrink_tables(&mut self) {
+        self.watches.shrink();
+        self.tracking.shrink();
+        self.waiters.shrink();
+    }
+
     /// Whether a client watches, caches or waits for a key of this store.
     #[inline]
     pub(crate) fn is_observed(&self) -> bool {
@@ -117,6 +132,15 @@ impl Store {
     }
 }
 
+/// Frees most of a map that is less than an eighth full. A small one stays, since it would soon grow again.
+pub(super) fn shrink<K: Eq + Hash, V>(map: &mut HashMap<K, V, impl BuildHasher>) {
+    const KEPT_BYTES: usize = 4096;
+    // Removals lower `capacity`, so the size of the allocation is the measure.
+    if map.allocation_size() > KEPT_BYTES.max(8 * map.len() * size_of::<(K, V)>()) {
+        map.shrink_to(2 * map.len());
+    }
+}
+
 pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool {
     keyspace.select(key.database);
     let mode = keyspace.expiry_mode();
@@ -141,6 +165,7 @@ fn rename_by_name(settings: &Settings) -> RenameByName {
 pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings, eviction: Eviction) {
     keyspace.track_access_for(eviction_policy(settings));
     keyspace.set_tiny_lfu(eviction.is_tiny_lfu);
+    keyspace.set_lrm(eviction.is_lrm);
     keyspace.set_lfu_rates(eviction.lfu_log_factor, eviction.lfu_decay_time);
     keyspace.set_eviction_samples(settings.memory.maxmemory_samples);
 }

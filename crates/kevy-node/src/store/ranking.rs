@@ -24,7 +24,7 @@ const GROWTH_PART: usize = 32;
 /// Kept up only under `maxmemory`.
 #[derive(Debug)]
 pub(super) struct Ranking {
-    /// Memory of the keys that this node writes.
+    /// The sum of [`Store::own_bytes`].
     own_bytes: CachePadded<AtomicUsize>,
     /// The age of `allkeys-tinylfu`.
     age: CachePadded<AtomicU32>,
@@ -72,7 +72,7 @@ impl Ranking {
     }
 
     pub(super) fn report(&self, id: ShardId, store: &mut Store) {
-        let used = store.keyspace.own_usage().bytes;
+        let used = store.own_bytes();
         let before = std::mem::replace(&mut store.reported_bytes, used);
         if used != before {
             self.own_bytes.fetch_add(used.wrapping_sub(before), Relaxed);
@@ -82,7 +82,8 @@ impl Ranking {
             store.keyspace.evictable_len(store.policy),
         );
         published.keys.store(keys, Relaxed);
-        (published.foreign_bytes).store(store.keyspace.used_bytes() - used, Relaxed);
+        let all = store.keyspace.used_bytes() + store.tracking.heap_bytes();
+        published.foreign_bytes.store(all - used, Relaxed);
         if store.ranked_keys.is_none() {
             published.bar.store(UNKNOWN, Relaxed);
         }
@@ -120,8 +121,7 @@ impl Stores {
     #[inline]
     pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
         let store = self.latched(id);
-        (self.own_bytes() + store.keyspace.own_usage().bytes as u64)
-            .saturating_sub(store.reported_bytes as u64)
+        (self.own_bytes() + store.own_bytes() as u64).saturating_sub(store.reported_bytes as u64)
     }
 
     /// Memory of the keys of scopes that it follows, while `maxmemory` is set.

@@ -1,5 +1,6 @@
 //! Who has cached which keys of a store, and who listens for prefixes.
 
+use super::data::shrink;
 use bytes::Bytes;
 use foldhash::quality::FixedState;
 use hashbrown::HashMap;
@@ -8,20 +9,64 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// This part of the keys is chosen to go at a time.
 const VICTIMS_PART: usize = 64;
+/// What one prefix of one listener takes in the trees.
+const PREFIX_BYTES: usize = 256;
 
 /// What one store knows for client-side caches.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
     /// `tracking-table-max-keys` bounds the keys. Connections that are gone stay until the key changes.
-    readers: HashMap<Bytes, BTreeSet<ConnectionId>, FixedState>,
+    readers: HashMap<Box<[u8]>, Readers, FixedState>,
+    /// What the keys and their readers take outside of the table.
+    reader_bytes: usize,
     /// Readers of all keys together.
     items: usize,
     /// The same in every store.
     listeners: BTreeMap<Bytes, BTreeSet<ConnectionId>>,
     longest_prefix: usize,
+    listener_bytes: usize,
     prefixes_of: BTreeMap<ConnectionId, Vec<Bytes>>,
     /// The keys that go next. Finding the first of a hash table gets slower with each that is removed.
     victims: Vec<Bytes>,
+}
+
+/// Those who have cached one key. Mostly it is one, which takes no allocation.
+#[derive(Debug)]
+enum Readers {
+    One(ConnectionId),
+    #[expect(
+        clippy::box_collection,
+        reason = "it keeps the slots of the table small"
+    )]
+    Many(Box<BTreeSet<ConnectionId>>),
+}
+
+impl Readers {
+    /// Says whether the reader is new.
+    fn insert(&mut self, reader: ConnectionId) -> bool {
+        match self {
+            Self::One(only) if *only == reader => false,
+            Self::One(only) => {
+                *self = Self::Many(Box::new([*only, reader].into()));
+                true
+            }
+            Self::Many(all) => all.insert(reader),
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        /// A set has room for eleven readers at first, and later its nodes are half full.
+        const LEAST_SET_BYTES: usize = 136;
+        match self {
+            Self::One(_) => 0,
+            Self::Many(all) => LEAST_SET_BYTES.max(all.len() * 5 / 2 * size_of::<ConnectionId>()),
+        }
+    }
+}
+
+/// About what the allocation of a key costs.
+fn key_bytes(key: &[u8]) -> usize {
+    key.len().next_multiple_of(8)
 }
 
 impl TrackingTable {
@@ -42,35 +87,62 @@ impl TrackingTable {
         self.listeners.len()
     }
 
-    pub(crate) fn add_reader(&mut self, key: &[u8], reader: ConnectionId) {
-        let readers = match self.readers.get_mut(key) {
-            Some(readers) => readers,
-            None => self.readers.entry(Bytes::copy_from_slice(key)).or_default(),
-        };
-        self.items += usize::from(readers.insert(reader));
+    /// What it takes on the heap, by estimate.
+    #[inline]
+    pub(crate) fn heap_bytes(&self) -> usize {
+        // An empty table is small, or about to be freed. It must not keep a server without keys above `maxmemory`.
+        self.readers.allocation_size() * usize::from(!self.readers.is_empty())
+            + self.reader_bytes
+            + self.listener_bytes
     }
 
-    pub(crate) fn take_readers(&mut self, key: &[u8]) -> Option<(Bytes, BTreeSet<ConnectionId>)> {
-        let removed = self.readers.remove_entry(key)?;
-        self.items -= removed.1.len();
-        Some(removed)
+    pub(super) fn shrink(&mut self) {
+        shrink(&mut self.readers);
+        if self.readers.len() < self.victims.capacity() {
+            self.victims = Vec::new();
+        }
+    }
+
+    pub(crate) fn add_reader(&mut self, key: &[u8], reader: ConnectionId) {
+        if let Some(readers) = self.readers.get_mut(key) {
+            self.reader_bytes -= readers.heap_bytes();
+            self.items += usize::from(readers.insert(reader));
+            self.reader_bytes += readers.heap_bytes();
+        } else {
+            self.readers.insert(key.into(), Readers::One(reader));
+            self.reader_bytes += key_bytes(key);
+            self.items += 1;
+        }
+    }
+
+    /// Forgets a key. Returns it with its readers in order.
+    pub(crate) fn take_readers(&mut self, key: &[u8]) -> Option<(Bytes, Vec<ConnectionId>)> {
+        let (key, readers) = self.readers.remove_entry(key)?;
+        self.reader_bytes -= key_bytes(&key) + readers.heap_bytes();
+        let readers = match readers {
+            Readers::One(only) => vec![only],
+            Readers::Many(all) => all.into_iter().collect(),
+        };
+        self.items -= readers.len();
+        Some((key.into(), readers))
     }
 
     pub(crate) fn forget_readers(&mut self) {
         self.readers = HashMap::default();
-        (self.items, self.victims) = (0, Vec::new());
+        (self.items, self.reader_bytes, self.victims) = (0, 0, Vec::new());
     }
 
     /// A key to give up, if there are more than `limit`.
     pub(crate) fn victim_above(&mut self, limit: usize) -> Option<Bytes> {
         while self.keys() > limit {
             match self.victims.pop() {
-                Some(key) if self.readers.contains_key(&key) => return Some(key),
+                Some(key) if self.readers.contains_key(&key[..]) => return Some(key),
                 Some(_) => {}
                 None => {
                     let count = self.readers.capacity().div_ceil(VICTIMS_PART);
+                    let keys = self.readers.keys().take(count);
                     self.victims
-                        .extend(self.readers.keys().take(count).cloned());
+                        .extend(keys.map(|key| Bytes::copy_from_slice(key)));
                 }
             }
         }
@@ -86,6 +158,7 @@ impl TrackingTable {
                 .or_default()
                 .insert(listener)
             {
+                self.listener_bytes += PREFIX_BYTES + prefix.len();
                 self.prefixes_of
                     .entry(listener)
                     .or_default()
@@ -96,6 +169,7 @@ impl TrackingTable {
 
     pub(crate) fn remove_listener(&mut self, listener: ConnectionId) {
         for prefix in self.prefixes_of.remove(&listener).unwrap_or_default() {
+            self.listener_bytes -= PREFIX_BYTES + prefix.len();
             if let Some(listeners) = self.listeners.get_mut(&prefix) {
                 listeners.remove(&listener);
                 if listeners.is_empty() {

@@ -21,7 +21,7 @@ pub trait Reclaimer {
     /// The resident memory of the process without its code, as it was a moment ago.
     fn resident_bytes(&self) -> u64;
 
-    /// Whether so much is free on the allocator's page with these bytes that they should move.
+    /// Whether so much is free on the allocator's page at the address of these bytes that they should move. The slice may be empty.
     fn is_on_sparse_page(&self, _bytes: &[u8]) -> bool {
         false
     }
@@ -86,29 +86,29 @@ impl Stores {
         self.reclaimer.as_deref()
     }
 
-    /// Takes a step of compaction in this shard's store, which is latched. Returns where to go on, and how many strings were found on sparse pages.
-    /// A collection has several allocations, so all small ones move or none.
-    pub(crate) fn compact(&mut self, from: u64, moves_collections: bool) -> (Option<u64>, u64) {
+    /// Takes a step of compaction in this shard's store, which is latched. Says whether more follow.
+    pub(crate) fn compact(&mut self, pass: &mut keyspace::Compaction) -> bool {
         let (Some(reclaimer), Some(store)) =
             (&self.reclaimer, &mut self.latches[self.own.index()].guard)
         else {
-            return (None, 0);
+            return false;
         };
-        let mut sparse = 0;
-        let next = store.keyspace.compact_where(from, &mut |entry| {
-            let Ok(value) = entry.string() else {
-                return moves_collections;
-            };
-            let is_sparse =
-                reclaimer.is_on_sparse_page(if value.is_empty() { entry.key() } else { value });
-            sparse += u64::from(is_sparse);
-            is_sparse
-        });
-        if sparse > 0 || moves_collections {
+        let has_more =
+            (store.keyspace).continue_compaction(pass, &|bytes| reclaimer.is_on_sparse_page(bytes));
+        if pass.step_counts().0 > 0 {
             // The next step must not get the blocks that this one has freed.
             reclaimer.collect();
         }
-        (next, sparse)
+        has_more
+    }
+
+    /// Publishes what this shard knows that it holds, in place of `before`. Returns the sum over all shards.
+    pub(crate) fn publish_held_bytes(&self, before: u64, bytes: u64) -> u64 {
+        let change = bytes.wrapping_sub(before);
+        self.shared
+            .held_bytes
+            .fetch_add(change, SeqCst)
+            .wrapping_add(change)
     }
 
     /// See [`Reclaimer::suspend_huge_pages`].

@@ -18,6 +18,7 @@ use kevy_member::Feeds;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 
@@ -36,6 +37,8 @@ pub(crate) struct SharedStores {
     pub(super) clock: CachePadded<ExpiryClock>,
     pub(super) ordered_slots: Arc<OrderedSlots>,
     pub(super) lazy_free: Arc<LazyFree>,
+    /// What all shards know that they hold in memory, as of their last crons.
+    pub(super) held_bytes: AtomicU64,
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) redis_feed: CachePadded<RedisFeed>,
@@ -76,6 +79,7 @@ impl SharedStores {
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)).into(),
             ordered_slots,
             lazy_free: Arc::default(),
+            held_bytes: AtomicU64::new(0),
             feeds: config
                 .router("")
                 .map(|router| Arc::new(Feeds::new(router.table().clone()))),

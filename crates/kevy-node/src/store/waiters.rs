@@ -1,5 +1,6 @@
 //! The clients that wait for keys of a store, in the order of their arrival.
 
+use super::data::shrink;
 use super::ordered_slots::OrderedSlots;
 use super::{DatabaseKey, KeyRef};
 use foldhash::fast::FixedState;
@@ -54,8 +55,14 @@ pub(crate) struct Waiters {
 #[derive(Debug, Default)]
 struct Queue {
     /// Invariant: none is empty.
-    by_kind: BTreeMap<WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>>,
+    by_kind: Vec<(WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>)>,
     consumers: usize,
+}
+
+impl Queue {
+    fn position(&self, kind: &WaiterKind) -> Option<usize> {
+        self.by_kind.iter().position(|(of, _)| of == kind)
+    }
 }
 
 #[derive(Debug)]
@@ -82,6 +89,11 @@ impl Waiters {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.by_connection.is_empty()
+    }
+
+    pub(super) fn shrink(&mut self) {
+        shrink(&mut self.queues);
+        shrink(&mut self.by_connection);
     }
 
     /// Whether serving a waiter may need the permit and other stores.
@@ -166,7 +178,15 @@ impl Waiters {
         let key = KeyRef::new(waiter.database, key);
         registered.keys.push(key.owned());
         let queue = self.queues.entry(key.owned()).or_default();
-        let alike = queue.by_kind.entry(registered.kind.clone()).or_default();
+        let at = queue.position(&registered.kind).unwrap_or_else(|| {
+            // Most keys have waiters of only one kind.
+            queue.by_kind.reserve_exact(queue.by_kind.is_empty().into());
+            queue
+                .by_kind
+                .push((registered.kind.clone(), BTreeMap::new()));
+            queue.by_kind.len() - 1
+        });
+        let (_, alike) = &mut queue.by_kind[at];
         if alike.insert(registered.place, Arc::clone(waiter)).is_none()
             && waiter.awaited == Awaited::Group
         {
@@ -192,11 +212,11 @@ impl Waiters {
                 self.ordered_slots.remove(&key.key);
             }
             if let Some(queue) = self.queues.get_mut(&key)
-                && let Some(alike) = queue.by_kind.get_mut(&kind)
-                && alike.remove(&place).is_some()
+                && let Some(at) = queue.position(&kind)
+                && queue.by_kind[at].1.remove(&place).is_some()
             {
-                if alike.is_empty() {
-                    queue.by_kind.remove(&kind);
+                if queue.by_kind[at].1.is_empty() {
+                    queue.by_kind.swap_remove(at);
                 }
                 if waiter.awaited == Awaited::Group {
                     queue.consumers -= 1;

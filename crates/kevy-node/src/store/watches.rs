@@ -2,7 +2,7 @@
 //!
 //! A watcher is marked as *hit* once an effect names one of its keys. `EXEC` looks at the mark under the store's latch.
 
-use super::data::{Store, exists};
+use super::data::{Store, exists, shrink};
 use super::{DatabaseKey, KeyRef};
 use foldhash::quality::FixedState;
 use hashbrown::HashMap;
@@ -41,6 +41,11 @@ impl Watches {
     /// How many keys have a watcher that they have not hit yet.
     pub(crate) fn key_count(&self) -> usize {
         self.by_key.len()
+    }
+
+    pub(super) fn shrink(&mut self) {
+        shrink(&mut self.by_key);
+        shrink(&mut self.by_connection);
     }
 
     /// The connection does not watch the key yet.

@@ -26,16 +26,17 @@ impl Shard {
         dataset_bytes + allowance_bytes(dataset_bytes, logs)
     }
 
-    /// What `used_memory` has beside the keys, and the part of `used_memory` that `maxmemory` leaves out.
+    /// What `used_memory` has beside `dataset_bytes`, and the part of `used_memory` that `maxmemory` leaves out, as it does
+    /// `other_bytes`.
     ///
     /// The allowance includes what the process began with, once it is that large. So a small limit still holds keys.
     pub(in crate::exec) fn overhead_bytes(
         &self,
         dataset_bytes: u64,
-        client_bytes: u64,
+        other_bytes: u64,
     ) -> (u64, u64) {
         let allowance_bytes = self.footprint_bytes(dataset_bytes) - dataset_bytes;
-        let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + client_bytes;
+        let bytes = allowance_bytes.max(self.env.config().process.startup_bytes) + other_bytes;
         let is_limited = self.env.settings().server.maxmemory > 0;
         let foreign_bytes = if is_limited {
             self.stores.foreign_bytes()

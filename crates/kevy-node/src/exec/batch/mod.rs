@@ -169,6 +169,11 @@ impl Batch {
 }
 
 impl Batches {
+    /// Frees the room that a request with many keys has taken.
+    pub(super) fn release_buffers(&mut self) {
+        (self.positions, self.spans) = (Vec::new(), Vec::new());
+    }
+
     /// Takes the open batch, to which nothing is added any more.
     fn close(&mut self) -> Option<Batch> {
         let mut batch = self.open.take()?;

@@ -57,8 +57,8 @@ const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
 ];
 
 /// Redis's counters of mechanisms that kevy does not have.
-const UNUSED_STATS: &str = "latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys active_defrag_hits \
-    active_defrag_misses active_defrag_key_hits active_defrag_key_misses total_active_defrag_time current_active_defrag_time \
+const UNUSED_STATS: &str = "latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
+    active_defrag_key_hits active_defrag_key_misses current_active_defrag_time \
     io_threaded_reads_processed io_threaded_writes_processed reply_buffer_shrinks reply_buffer_expands acl_access_denied_auth \
     acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel";
 
@@ -147,6 +147,10 @@ impl Total {
             summaries: summaries.collect(),
             is_for_sentinel: false,
         }
+    }
+
+    pub(super) fn summaries(&self) -> impl Iterator<Item = &Summary> {
+        self.summaries.iter()
     }
 
     /// A number, added up.
@@ -371,6 +375,12 @@ fn further_stats(shard: &Shard, total: &Total) -> String {
         (
             "evicted_scripts",
             shard.scripts.evicted_scripts().to_string(),
+        ),
+        ("active_defrag_hits", sum(|s| s.stats.compaction.moved)),
+        ("active_defrag_misses", sum(|s| s.stats.compaction.stayed)),
+        (
+            "total_active_defrag_time",
+            sum(|s| s.stats.compaction.time.as_millis() as u64),
         ),
         ("eventloop_cycles", sum(|s| s.stats.turns)),
         (

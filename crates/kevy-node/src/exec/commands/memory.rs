@@ -7,6 +7,7 @@ use crate::exec::control::query::{Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, Encoder};
+use std::collections::BTreeMap;
 
 /// The commands of this family.
 pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
@@ -78,19 +79,84 @@ enum Figure {
     Ratio(f64),
 }
 
+/// The memory of all shards by their own count, in bytes.
+pub(super) struct Counted {
+    pub(super) dataset: u64,
+    pub(super) tracking: u64,
+    pub(super) clients: u64,
+    /// The Lua states, one for each shard, and the texts that all share.
+    pub(super) lua: u64,
+    pub(super) scripts: u64,
+    pub(super) functions: u64,
+    pub(super) used: u64,
+    pub(super) peak: u64,
+    /// The part of `used` that `maxmemory` leaves out.
+    pub(super) uncounted: u64,
+}
+
+impl Counted {
+    pub(super) fn of(shard: &Shard, total: &Total) -> Self {
+        let dataset = total.sum(|s| s.keyspace_bytes as u64);
+        let tracking = total.sum(|s| s.stats.tracking_bytes as u64);
+        let clients = total.sum(|s| s.client_bytes as u64);
+        let lua = total.sum(|s| s.scripting.lua_bytes as u64);
+        let scripts = shard.scripts.scripting_report().script_bytes as u64;
+        let functions = total.sum(|s| s.scripting.function_bytes as u64);
+        let with_overhead = |dataset: u64| {
+            let (overhead, uncounted) =
+                shard.overhead_bytes(dataset + tracking, clients + lua + scripts + functions);
+            (dataset + tracking + overhead, uncounted)
+        };
+        let (used, uncounted) = with_overhead(dataset);
+        let (peak, _) = with_overhead(total.sum(|s| s.peak_bytes as u64).max(dataset));
+        Self {
+            dataset,
+            tracking,
+            clients,
+            lua,
+            scripts,
+            functions,
+            used,
+            peak,
+            uncounted,
+        }
+    }
+}
+
+/// The parts of the dataset that the table of keys and the index of deadlines take, for database 0 and each other one with keys.
+pub(super) fn index_bytes(total: &Total) -> BTreeMap<u32, (u64, u64)> {
+    let mut databases = BTreeMap::from([(0, (0, 0))]);
+    for size in total
+        .summaries()
+        .flat_map(|summary| &summary.stats.databases)
+    {
+        let (table_bytes, deadline_bytes) = databases.entry(size.database).or_default();
+        *table_bytes += size.table_bytes() as u64;
+        *deadline_bytes += size.deadline_bytes() as u64;
+    }
+    databases
+}
+
 fn stats(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     let finish = Finish::new(|shard, _, answers, reply| {
         let total = Total::of(answers);
         let figures = figures(shard, &total);
         let (before, after) = figures.split_at(8);
-        reply.map(figures.len() + 1);
+        let databases = index_bytes(&total);
+        reply.map(figures.len() + databases.len());
         before.iter().for_each(|figure| put(figure, reply));
-        reply.bulk(b"db.0");
-        reply.map(2);
-        reply.bulk(b"overhead.hashtable.main");
-        reply.integer(0);
-        reply.bulk(b"overhead.hashtable.expires");
-        reply.integer(0);
+        for (number, (table_bytes, deadline_bytes)) in databases {
+            reply.bulk(format!("db.{number}").as_bytes());
+            reply.map(2);
+            put(
+                &("overhead.hashtable.main", Figure::Whole(table_bytes)),
+                reply,
+            );
+            put(
+                &("overhead.hashtable.expires", Figure::Whole(deadline_bytes)),
+                reply,
+            );
+        }
         after.iter().for_each(|figure| put(figure, reply));
     });
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
@@ -104,12 +170,11 @@ fn put((name, figure): &(&str, Figure), reply: &mut Encoder<'_>) {
     }
 }
 
-/// What kevy counts of Redis's figures; what it does not have is zero. The first eight stand before `db.0`.
+/// What kevy counts of Redis's figures; what it does not have is zero. The first eight stand before the databases.
 fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
     use Figure::{Ratio, Whole};
-    let data = total.sum(|s| s.keyspace_bytes as u64);
-    let clients = total.sum(|s| s.client_bytes as u64);
-    let peak = total.sum(|s| s.peak_bytes as u64).max(data);
+    let counted = Counted::of(shard, total);
+    let (data, used, peak) = (counted.dataset, counted.used, counted.peak);
     let keys = total.sum(|s| s.keys as u64);
     let usage = shard
         .env
@@ -120,11 +185,6 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
         .unwrap_or_default();
     let resident = usage.resident_bytes;
     let startup = shard.env.config().process.startup_bytes;
-    let (overhead, _) = shard.overhead_bytes(data, clients);
-    let (used, peak) = (
-        data + overhead,
-        peak + shard.overhead_bytes(peak, clients).0,
-    );
     let part = |part: u64, whole: u64| {
         if whole == 0 {
             0.0
@@ -139,12 +199,14 @@ fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
         ("startup.allocated", Whole(startup)),
         ("replication.backlog", Whole(0)),
         ("clients.slaves", Whole(0)),
-        ("clients.normal", Whole(clients)),
+        ("clients.normal", Whole(counted.clients)),
         ("cluster.links", Whole(0)),
         ("aof.buffer", Whole(0)),
-        ("lua.caches", Whole(0)),
-        ("functions.caches", Whole(0)),
-        ("overhead.total", Whole(overhead)),
+        ("lua.caches", Whole(counted.scripts)),
+        ("functions.caches", Whole(counted.functions)),
+        ("script.VMs", Whole(counted.lua)),
+        ("tracking.table", Whole(counted.tracking)),
+        ("overhead.total", Whole(used - data)),
         ("keys.count", Whole(keys)),
         ("keys.bytes-per-key", Whole(per_key)),
         ("dataset.bytes", Whole(data)),

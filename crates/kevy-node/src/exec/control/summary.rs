@@ -65,7 +65,7 @@ pub struct Summary {
     pub shard_channels: Vec<Bytes>,
     /// Most bytes that its keys and values took at once, as far as was looked.
     pub peak_bytes: usize,
-    /// Bytes of what clients sent and have not read.
+    /// Bytes that its sessions hold.
     pub client_bytes: usize,
     /// How long its commands took, if that was asked for.
     pub histograms: Option<Histograms>,
@@ -93,6 +93,7 @@ pub(crate) struct StoreFigures {
     tracked_prefixes: usize,
     blocking_keys: (usize, usize),
     watched_keys: usize,
+    tracking_bytes: usize,
     databases: Vec<kevy_engine::keyspace::DatabaseSize>,
 }
 
@@ -111,6 +112,7 @@ impl StoreFigures {
             tracked_prefixes: store.tracking.prefixes(),
             blocking_keys: store.waiters.key_counts(),
             watched_keys: store.watches.key_count(),
+            tracking_bytes: store.tracking.heap_bytes(),
             databases: store.keyspace.database_sizes(now),
         }
     }
@@ -127,6 +129,7 @@ impl StoreFigures {
         summary.tracked_prefixes = self.tracked_prefixes;
         summary.stats.blocking_keys = self.blocking_keys;
         summary.stats.watched_keys = self.watched_keys;
+        summary.stats.tracking_bytes = self.tracking_bytes;
         summary.stats.databases.clone_from(&self.databases);
     }
 }
@@ -169,6 +172,7 @@ impl Shard {
         let mut stats = self.metrics.read_stats().clone();
         stats.blocking_keys = figures.blocking_keys;
         stats.watched_keys = figures.watched_keys;
+        stats.tracking_bytes = figures.tracking_bytes;
         (stats.pubsub_clients, stats.watching_clients) = (buffers.subscribers, buffers.watchers);
         stats.databases = figures.databases;
         stats.core = self.env.spread().core;

@@ -13,7 +13,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::VecDeque;
 
 /// What a watched key costs beside the copies of its name, by estimate.
-const WATCH_BYTES: usize = 128;
+const WATCH_BYTES: usize = 400;
 const TOO_MANY_WATCHES: ErrorReply = ErrorReply::text(
     "ERR too many watched keys for client-query-buffer-limit; the next EXEC will fail",
 );

@@ -37,6 +37,13 @@ pub(in crate::exec) struct Prefetcher {
 }
 
 impl Prefetcher {
+    /// Frees the room that a request with many keys has taken.
+    pub(in crate::exec) fn release_buffers(&mut self) {
+        self.keys.shrink_to_fit();
+        self.stores.shrink_to_fit();
+        (self.found, self.used, self.spans) = (Vec::new(), 0, Vec::new());
+    }
+
     /// Takes the first step for a key.
     #[inline]
     fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {

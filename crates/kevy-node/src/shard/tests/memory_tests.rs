@@ -53,10 +53,12 @@ fn record(process: &mut Process) -> Rc<Recorded> {
 
 /// Makes a set of 1,000 members.
 fn large_set(key: &str) -> String {
-    (0..1000).fold(format!("SADD {key}"), |line, n| format!("{line} member{n}"))
+    (0..1000).fold(format!("SADD {key}"), |line, n| {
+        format!("{line} a-long-member{n}")
+    })
 }
 
-fn field(process: &mut Process, client: Client, name: &str) -> u64 {
+pub(super) fn field(process: &mut Process, client: Client, name: &str) -> u64 {
     let info = process.ask(client, "INFO");
     let value = info.lines().find_map(|line| line.strip_prefix(name));
     value.expect("a field")[1..].parse().expect("a number")
@@ -89,29 +91,85 @@ fn info_counts_values_until_the_host_has_freed_them() {
 }
 
 #[test]
-fn eviction_from_a_fragmented_heap_begins_compaction() {
+fn a_fragmented_heap_is_compacted_unless_activedefrag_is_off() {
     let mut process = Process::new(1, 2);
     let (host, client) = (record(&mut process), process.connect(0, 0, Door::Main));
     process.ask(client, "DEBUG POPULATE 5000");
-    process.ask(
-        client,
-        "CONFIG SET maxmemory 200000 maxmemory-policy allkeys-lru",
-    );
-    let mut now = Now::default();
+    let (mut now, before) = (Now::default(), process.ask(client, "DEBUG DIGEST"));
     let mut turn = |process: &mut Process| {
         now.monotonic = now.monotonic + std::time::Duration::from_secs(1);
         process.shards[0].handle_time(now);
-        process.shards[0].lifecycle.memory.is_compacting()
+        field(process, client, "active_defrag_running") == 1
     };
-    host.resident_bytes.set(203_125);
+    host.resident_bytes.set(8 << 20);
     assert!(!(0..5).any(|_| turn(&mut process)));
-    let before = process.ask(client, "DEBUG DIGEST");
-    host.resident_bytes.set(203_126);
+    process.ask(client, "CONFIG SET activedefrag no");
+    host.resident_bytes.set(9 << 20);
+    assert!(!(0..5).any(|_| turn(&mut process)));
+    process.ask(client, "CONFIG SET activedefrag yes");
     assert!(turn(&mut process), "one turn is not enough");
     assert!((0..5).any(|_| !turn(&mut process)));
-    let keys = format!(":{}\r\n", host.asked_pages.get());
-    assert_eq!(process.ask(client, "DBSIZE"), keys);
+    let moved = field(&mut process, client, "active_defrag_hits");
+    assert!(moved > 5000 && moved == host.asked_pages.get(), "{moved}");
     assert_eq!(process.ask(client, "DEBUG DIGEST"), before);
+}
+
+#[test]
+fn tracked_keys_count_towards_maxmemory() {
+    let mut process = Process::new(2, 2);
+    let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    process.ask(
+        client,
+        "CONFIG SET maxmemory 500000 maxmemory-policy allkeys-lru\r\nDEBUG POPULATE 400 key 1000",
+    );
+    process.ask(reader, "HELLO 3\r\nCLIENT TRACKING ON");
+    (0..4000).for_each(|number| _ = process.ask(reader, &format!("GET missing:{number}")));
+    process.ask(client, "SET last v");
+    let [dataset, tracking] =
+        ["used_memory_dataset", "mem_tracking_table"].map(|name| field(&mut process, client, name));
+    assert!(
+        tracking > 150_000 && dataset + tracking < 480_000,
+        "{dataset} {tracking}"
+    );
+}
+
+#[test]
+fn under_an_lrm_policy_only_changes_end_the_idle_time_of_a_key() {
+    for (request, key, is_change) in [
+        ("GET a", "a", false),
+        ("MGET a b", "a", false),
+        ("TOUCH a", "a", false),
+        ("SET a other NX", "a", false),
+        ("SADD b member", "b", false),
+        ("SUNIONSTORE a b", "b", false),
+        ("SUNIONSTORE a b", "a", true),
+        ("SADD b other", "b", true),
+        ("APPEND a more", "a", true),
+        ("MSET a 1 b 2", "b", true),
+        ("EXPIRE a 1000", "a", true),
+        ("RENAME a c", "c", true),
+        ("EVAL \"return redis.call('SET', 'a', 1)\" 1 a", "a", true),
+    ] {
+        let mut process = Process::new(2, 2);
+        let client = process.connect(0, 0, Door::Main);
+        process.ask(
+            client,
+            "CONFIG SET maxmemory-policy allkeys-lrm\r\nSET a v\r\nSADD b member",
+        );
+        let mut now = process.shards[0].env.now();
+        now.unix.0 += 60_000;
+        process
+            .shards
+            .iter_mut()
+            .for_each(|shard| shard.handle_time(now));
+        process.ask(client, request);
+        let idle = process.ask(client, &format!("OBJECT IDLETIME {key}"));
+        assert_eq!(
+            idle,
+            if is_change { ":0\r\n" } else { ":60\r\n" },
+            "{request}"
+        );
+    }
 }
 
 #[test]

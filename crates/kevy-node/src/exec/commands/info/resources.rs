@@ -1,8 +1,8 @@
 //! `INFO memory` and `INFO cpu`.
 
-use super::{Total, section, zeros};
+use super::{Total, lines, section, zeros};
+use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
-use kevy_config::eviction::TINY_LFU;
 
 /// Redis's figures of memory that kevy does not have. Its tables grow without a second copy.
 const UNUSED_MEMORY: &str = "allocator_muzzy mem_cluster_links mem_overhead_db_hashtable_rehashing";
@@ -10,23 +10,23 @@ const UNUSED_MEMORY: &str = "allocator_muzzy mem_cluster_links mem_overhead_db_h
 /// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
 /// counts.
 pub(super) fn memory(shard: &Shard, total: &Total) -> String {
-    let dataset = total.sum(|s| s.keyspace_bytes as u64);
-    let clients = total.sum(|s| s.client_bytes as u64);
+    let counted = Counted::of(shard, total);
+    let Counted {
+        dataset,
+        lua,
+        scripts,
+        functions,
+        used,
+        peak,
+        ..
+    } = counted;
     let startup = shard.env.config().process.startup_bytes;
-    let (overhead, uncounted) = shard.overhead_bytes(dataset, clients);
-    let used = dataset + overhead;
-    let peak = total.sum(|s| s.peak_bytes as u64).max(dataset);
-    let peak = peak + shard.overhead_bytes(peak, clients).0;
     let usage = shard.env.config().process.usage.map(|usage| usage());
     let usage = usage.unwrap_or_default();
     let resident = usage.resident_bytes;
     let server = &shard.env.settings().server;
     let plain = |bytes: u64| bytes.to_string();
-    // Each shard has a Lua of its own; the texts of scripts are shared.
     let scripting = shard.scripts.scripting_report();
-    let lua = total.sum(|s| s.scripting.lua_bytes as u64);
-    let scripts = scripting.script_bytes as u64;
-    let functions = total.sum(|s| s.scripting.function_bytes as u64);
     let used_fields = [
         ("used_memory", plain(used)),
         ("used_memory_human", human(used)),
@@ -35,7 +35,7 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("used_memory_peak", plain(peak)),
         ("used_memory_peak_human", human(peak)),
         ("used_memory_peak_perc", percent(used, peak)),
-        ("used_memory_overhead", plain(overhead)),
+        ("used_memory_overhead", plain(used - dataset)),
         ("used_memory_startup", plain(startup)),
         ("used_memory_dataset", plain(dataset)),
         ("used_memory_dataset_perc", percent(dataset, used - startup)),
@@ -60,32 +60,40 @@ pub(super) fn memory(shard: &Shard, total: &Total) -> String {
         ("maxmemory", plain(server.maxmemory)),
         ("maxmemory_human", human(server.maxmemory)),
     ];
+    section("Memory", &used_fields) + &memory_details(shard, total, &counted, resident)
+}
+
+fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64) -> String {
+    let (used, plain) = (counted.used, |bytes: u64| bytes.to_string());
+    let policy = shard.env.settings().server.maxmemory_policy;
+    let deadlines = index_bytes(total).values().map(|(_, bytes)| bytes).sum();
+    let is_compacting = total.sum(|s| s.stats.compaction.is_running.into()) > 0;
     let backlog = total.sum(|s| s.replication.backlog.1 as u64);
     let lazy_free = shard.stores.lazy_free();
     let other_fields = [
-        ("maxmemory_policy", policy_name(shard).to_owned()),
+        (
+            "maxmemory_policy",
+            shard.env.eviction().policy_name(policy).to_owned(),
+        ),
         ("mem_fragmentation_ratio", ratio(resident, used)),
         (
             "mem_fragmentation_bytes",
             plain(resident.saturating_sub(used)),
         ),
-        ("mem_not_counted_for_evict", plain(uncounted)),
+        ("mem_not_counted_for_evict", plain(counted.uncounted)),
         ("mem_replication_backlog", plain(backlog)),
         ("mem_total_replication_buffers", plain(backlog)),
         ("mem_clients_slaves", plain(0)),
-        ("mem_clients_normal", plain(clients)),
+        ("mem_clients_normal", plain(counted.clients)),
+        ("mem_tracking_table", plain(counted.tracking)),
+        ("mem_deadline_index", plain(deadlines)),
         ("mem_aof_buffer", plain(0)),
         ("mem_allocator", "mimalloc".to_owned()),
-        ("active_defrag_running", plain(0)),
+        ("active_defrag_running", plain(is_compacting.into())),
         ("lazyfree_pending_objects", plain(lazy_free.pending())),
         ("lazyfreed_objects", plain(lazy_free.freed())),
     ];
-    section("Memory", &[&used_fields[..], &other_fields].concat()) + &zeros(UNUSED_MEMORY)
-}
-
-fn policy_name(shard: &Shard) -> &'static str {
-    let tiny_lfu = shard.env.eviction().is_tiny_lfu.then_some(TINY_LFU);
-    tiny_lfu.unwrap_or(shard.env.settings().server.maxmemory_policy.name())
+    lines(&other_fields) + &zeros(UNUSED_MEMORY)
 }
 
 fn human(bytes: u64) -> String {

@@ -1,0 +1,172 @@
+//! When a shard compacts its keys (`activedefrag`): while the process is much larger than what its shards hold.
+//!
+//! The difference, the *waste*, may be gaps between allocations, or buffers that nobody counts. Only a pass can tell. So passes follow
+//! each other closely while they make progress or the waste grows, and otherwise ever more rarely.
+
+use kevy_engine::keyspace::Compaction;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// The waste that is always tolerated: a part of what is held, and so many bytes more.
+const TOLERATED: (u64, u64) = (10, 8 << 20);
+/// A process that has outgrown `maxmemory` tolerates only this part of it.
+const LIMIT_PART: u64 = 64;
+/// A pass has made progress if it has moved this part of the shard's keys, and less than the pass before.
+const PROGRESS_PART: u64 = 64;
+/// The shortest and the longest pause between passes. Freed pages take the shortest to show in the size of the process.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(1000));
+/// After a step the shard waits so many times as long as it took.
+const STEP_PAUSE_FACTOR: u32 = 3;
+
+/// The memory of the process, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Heap {
+    /// Resident memory beyond what the process began with.
+    pub(super) grown: u64,
+    /// What all shards know that they hold.
+    pub(super) held: u64,
+    /// `maxmemory` with what it leaves out.
+    pub(super) limit: Option<u64>,
+}
+
+impl Heap {
+    fn waste(self) -> u64 {
+        self.grown.saturating_sub(self.held)
+    }
+
+    fn tolerated_waste(self) -> u64 {
+        let usual = self.held / TOLERATED.0 + TOLERATED.1;
+        let exceeded = self
+            .limit
+            .filter(|limit| self.grown.saturating_sub(*limit) > limit / LIMIT_PART);
+        exceeded.map_or(usual, |limit| usual.min(limit / LIMIT_PART))
+    }
+}
+
+/// The schedule of one shard's passes.
+#[derive(Debug, Default)]
+pub(super) struct Compactor {
+    /// The pass that is under way, and when its next step is due.
+    pass: Option<(Compaction, Instant)>,
+    /// `None` if no pass has ended since the waste has last grown.
+    last: Option<LastPass>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastPass {
+    ended: Instant,
+    moved_bytes: u64,
+    pause: Duration,
+    /// The least waste since it ended.
+    least_waste: u64,
+}
+
+impl Compactor {
+    /// When the next step is due, if a pass is under way.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.pass.map(|(_, due)| due)
+    }
+
+    /// Begins a pass if one is due.
+    pub(super) fn plan(&mut self, heap: Heap, now: Instant) {
+        let (waste, tolerated) = (heap.waste(), heap.tolerated_waste());
+        if self.pass.is_some() || self.last.is_some_and(|last| now < last.ended + PAUSES.0) {
+            return;
+        }
+        self.last.take_if(|last| {
+            last.least_waste = last.least_waste.min(waste);
+            waste - last.least_waste > tolerated / 2
+        });
+        if waste > tolerated && self.last.is_none_or(|last| now >= last.ended + last.pause) {
+            self.pass = Some((Compaction::default(), now));
+        }
+    }
+
+    /// The pass, if its next step is due.
+    pub(super) fn due_pass(&self, now: Instant) -> Option<Compaction> {
+        let (pass, due) = self.pass?;
+        (now >= due).then_some(pass)
+    }
+
+    /// A step that began at `now` has brought the pass so far, and more follow.
+    pub(super) fn note_step(&mut self, pass: Compaction, now: Instant, took: Duration) {
+        self.pass = Some((pass, now + took * (1 + STEP_PAUSE_FACTOR)));
+    }
+
+    /// The pass has ended, and has moved so many of the shard's bytes.
+    pub(super) fn note_end(&mut self, now: Instant, moved_bytes: u64, keyspace_bytes: u64) {
+        let is_converging = self
+            .last
+            .is_none_or(|last| moved_bytes < last.moved_bytes - last.moved_bytes / 8);
+        let pause = if is_converging && moved_bytes > keyspace_bytes / PROGRESS_PART {
+            PAUSES.0
+        } else {
+            (4 * self.last.map_or(PAUSES.0, |last| last.pause)).min(PAUSES.1)
+        };
+        self.pass = None;
+        self.last = Some(LastPass {
+            ended: now,
+            moved_bytes,
+            pause,
+            least_waste: u64::MAX,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The tenths of a second at which passes begin within a minute, for 100 MB that are held. The callbacks speak of MB.
+    fn passes(
+        limit: Option<u64>,
+        grown: impl Fn(u64) -> u64,
+        moved: impl Fn(usize) -> u64,
+    ) -> Vec<u64> {
+        let (mut compactor, mut begun) = (Compactor::default(), Vec::new());
+        for tenth in 0..600 {
+            let (now, held) = (Instant::from_nanos(tenth * 100_000_000), 100 << 20);
+            let (grown, limit) = (grown(tenth) << 20, limit.map(|limit| limit << 20));
+            compactor.plan(Heap { grown, held, limit }, now);
+            if compactor.due_pass(now).is_some() {
+                compactor.note_end(now, moved(begun.len()) << 20, held);
+                begun.push(tenth);
+            }
+        }
+        begun
+    }
+
+    #[test]
+    fn little_waste_is_tolerated_unless_the_process_has_outgrown_maxmemory() {
+        assert_eq!(passes(None, |_| 118, |_| 0), []);
+        assert_eq!(passes(Some(117), |_| 118, |_| 0), []);
+        assert_ne!(passes(None, |_| 119, |_| 0), []);
+        assert_ne!(passes(Some(105), |_| 107, |_| 0), []);
+    }
+
+    #[test]
+    fn passes_become_rare_unless_they_make_progress() {
+        assert_eq!(passes(None, |_| 200, |_| 0), [0, 16, 80, 336]);
+        assert_eq!(passes(None, |_| 200, |_| 50), [0, 4, 20, 84, 340]);
+        assert_eq!(
+            passes(None, |_| 200, |pass| 64 >> (2 * pass))[..5],
+            [0, 4, 8, 12, 28]
+        );
+    }
+
+    #[test]
+    fn new_waste_ends_a_long_pause() {
+        let grown = |tenth| if tenth < 200 { 200 } else { 210 };
+        assert_eq!(passes(None, grown, |_| 0)[..5], [0, 16, 80, 200, 216]);
+    }
+
+    #[test]
+    fn steps_take_a_quarter_of_the_time() {
+        let (mut compactor, now) = (Compactor::default(), Instant::default());
+        let (grown, held, limit) = (1 << 30, 0, None);
+        compactor.plan(Heap { grown, held, limit }, now);
+        compactor.note_step(Compaction::default(), now, Duration::from_millis(1));
+        assert!(compactor.due_pass(now + Duration::from_millis(3)).is_none());
+        assert!(compactor.due_pass(now + Duration::from_millis(4)).is_some());
+    }
+}
