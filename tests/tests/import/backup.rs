@@ -208,14 +208,19 @@ fn a_primary_without_a_majority_is_backed_up_only_on_request() {
 #[test]
 fn a_follower_of_a_scope_whose_writer_is_down_is_backed_up_only_on_request() {
     let mut members = Members::new(3, 1, "");
-    members.set_scopes("app:=a", "");
+    members.set_scopes("0:=a, 1:=b", "");
     let mut members = members.start_all();
-    let writer = members.writer_of("app:k");
-    run(&mut members.connect(writer), "SET app:k v");
-    members.await_reply(1, "GET app:k", |reply| *reply == Reply::bulk("v"));
+    for key in ["0:k", "1:k", "unscoped"] {
+        members.writer_of(key);
+        members.await_reply(2, &format!("GET {key}"), |reply| {
+            *reply == Reply::bulk("probe")
+        });
+    }
+    // The keys under no scope keep their writer, so that the copy of them stays complete.
+    let writer = usize::from(members.writer_of("unscoped") == 0);
     members.kill(writer);
-    let files = stale_backup(members.port(1), "no link to the writer of a scope");
-    assert_eq!(in_redis(files).connect().run("GET app:k"), Reply::bulk("v"));
+    let files = stale_backup(members.port(2), "no link to the writer of a scope");
+    assert_eq!(in_redis(files).connect().run("DBSIZE"), Reply::Integer(3));
 }
 
 #[test]

@@ -79,6 +79,10 @@ fn files_of_redis_8_are_imported() {
 #[test]
 fn the_entries_read_of_a_group_are_limited_as_redis_8_did_when_it_logged_them() {
     let (files, mut log) = (directory(), fs::read(sample("redis-8.8.rdb")).unwrap());
+    // The dump becomes the preamble of a log. A checksum of zero is not checked.
+    let flag = log.windows(9).position(|of| of == b"aof-base\xc0").unwrap() + 9;
+    log[flag] = 1;
+    log.last_chunk_mut::<8>().unwrap().fill(0);
     for request in [
         "SELECT 0",
         "XADD new 1-1 f v",

@@ -277,7 +277,7 @@ fn a_field_that_was_persisted_just_before_its_deadline_stays_although_the_reques
     run(&mut client, "SELECT 1");
     let expected = [-1, -2, -1].map(Reply::Integer);
     let is_persisted =
-        || (client.run("HTTL h FIELDS 3 kept gone live").items() == expected).then_some(());
+        || (client.run("HTTL h FIELDS 3 kept gone live").as_items()? == expected).then_some(());
     process::poll(is_persisted).unwrap();
     primary.send("SET later 1");
     process::poll(|| (kevy.connect().run("GET later") == Reply::bulk("1")).then_some(())).unwrap();

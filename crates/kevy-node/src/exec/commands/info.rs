@@ -57,7 +57,7 @@ const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
 ];
 
 /// Redis's counters of mechanisms that kevy does not have.
-const UNUSED_STATS: &str = "latest_fork_usec total_forks migrate_cached_sockets slave_expires_tracked_keys \
+const UNUSED_STATS: &str = "latest_fork_usec total_forks dump_payload_sanitizations migrate_cached_sockets slave_expires_tracked_keys \
     active_defrag_key_hits active_defrag_key_misses current_active_defrag_time \
     io_threaded_reads_processed io_threaded_writes_processed reply_buffer_shrinks reply_buffer_expands acl_access_denied_auth \
     acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel";
