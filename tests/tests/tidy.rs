@@ -7,7 +7,7 @@ use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
 use kevy_tests::tidy::{SourceFile, layers, manifest, node, text, tracked_files};
 
 /// Source files above 500 lines without tests. This list only shrinks.
-const LONG_FILES: &[LongFile] = &[("crates/kevy-engine/src/value/sorted_set/ranking.rs", 540)];
+const LONG_FILES: &[LongFile] = &[];
 
 /// What every repository of ours has.
 const REQUIRED: &[&str] = &["CHANGELOG.md", "CONTRIBUTING.md", "README.md", ".ci/run"];

@@ -10,6 +10,7 @@
 //! (a copy of small numbers). So an insertion never moves more entries than one segment holds, memory grows smoothly,
 //! and segments in directory order hold entries in hash order: `SCAN` walks the hash, whatever splits and merges.
 
+mod random;
 mod sampling;
 mod scan;
 mod segment;
@@ -18,12 +19,11 @@ use crate::heap::shrink;
 use crate::mover::Mover;
 use crate::raw::CompactBytes;
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 use foldhash::quality::FixedState;
-use kevy_proto::rng::Rng;
+pub(crate) use random::draw_to_front;
 pub(crate) use segment::Fingerprint;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
 
@@ -43,10 +43,6 @@ const MAX_DEPTH: u32 = 32;
 
 /// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
-
-/// How many random places are tried before any entry will do. Half of all places are taken or more; after mass deletions
-/// an eighth.
-const RANDOM_TRIES: usize = 1000;
 
 /// Whoever reads all keys of a segment prefetches so many, so that their cache misses overlap.
 const KEYS_AHEAD: usize = 16;
@@ -279,68 +275,6 @@ impl<E: Keyed> SegmentedTable<E> {
         Some(self.segments.get_mut(number)?.relocate(mover))
     }
 
-    /// The place of a random entry; all are equally likely.
-    pub(crate) fn random(&self, rng: &mut Rng) -> Option<Place> {
-        if self.len == 0 {
-            return None;
-        }
-        for _ in 0..RANDOM_TRIES {
-            if let Some(place) = self.draw(rng) {
-                return Some(place);
-            }
-        }
-        let segment = self
-            .directory
-            .iter()
-            .find(|&&number| self.segments[number as usize].len() > 0)?;
-        Some(Place {
-            segment: *segment,
-            position: 0,
-        })
-    }
-
-    /// Draws a place of the directory's range, which may be free. A segment with a wide range is drawn more often and
-    /// refused as much more often.
-    fn draw(&self, rng: &mut Rng) -> Option<Place> {
-        let mut pick = |bound: usize| rng.below(bound as u64) as usize;
-        let alone = self.segments.len() == 1;
-        let segment = self.directory[pick(self.directory.len())];
-        let found = &self.segments[segment as usize];
-        let places = if alone {
-            found.len()
-        } else {
-            found.len().max(SEGMENT_ENTRIES) << (self.depth - found.depth())
-        };
-        let position = pick(places);
-        (position < found.len()).then_some(Place {
-            segment,
-            position: position as u32,
-        })
-    }
-
-    /// `count` different random entries in random order, or all if there are no more. Takes time and memory like `count`, or
-    /// like the number of entries if that is less than three times as many.
-    pub(crate) fn sample(&self, count: usize, rng: &mut Rng) -> Vec<&E> {
-        if count.saturating_mul(3) >= self.len {
-            let mut all: Vec<&E> = self.iter().collect();
-            draw_to_front(&mut all, count, rng);
-            return all;
-        }
-        let mut chosen = BTreeSet::new();
-        let mut order = Vec::with_capacity(count);
-        for _ in 0..count.saturating_mul(RANDOM_TRIES) {
-            if order.len() == count {
-                break;
-            }
-            let place = self.random(rng);
-            order.extend(place.filter(|&place| chosen.insert(place)));
-        }
-        order
-            .into_iter()
-            .filter_map(|place| self.get(place))
-            .collect()
-    }
-
     /// The entries of the segment that holds `position`, in no order, and the first position after the segment.
     fn segment_at(&self, position: u64) -> (&[E], u64) {
         let index = (position >> (POSITION_BITS - self.depth)) as usize;
@@ -513,16 +447,6 @@ impl<E: Keyed> SegmentedTable<E> {
     fn count_moved(&mut self, _entries: usize) {}
 }
 
-/// Keeps `count` of `all`, chosen at random and in random order.
-pub(crate) fn draw_to_front<T>(all: &mut Vec<T>, count: usize, rng: &mut Rng) {
-    let count = count.min(all.len());
-    for at in 0..count {
-        let other = at + rng.below((all.len() - at) as u64) as usize;
-        all.swap(at, other);
-    }
-    all.truncate(count);
-}
-
 /// The position of a hash in `SCAN` order.
 pub(crate) fn position(hash: u64) -> u64 {
     hash >> (64 - POSITION_BITS)
@@ -531,6 +455,8 @@ pub(crate) fn position(hash: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::collections::BTreeSet;
+    use kevy_proto::rng::Rng;
 
     type Entry = [u8; 16];
     type Table = SegmentedTable<Entry>;

@@ -10,7 +10,11 @@ pub(crate) fn varint_len(number: usize) -> usize {
 }
 
 /// Appends `number`.
+#[inline]
 pub(crate) fn push_varint(bytes: &mut Vec<u8>, number: usize) {
+    if number < 0x80 {
+        return bytes.push(number as u8);
+    }
     bytes.extend_from_slice(encode::usize(number, &mut encode::usize_buffer()));
 }
 

@@ -26,7 +26,7 @@ const HINTS: &[(&str, u64)] = &[
     ("incomplete-copy-votes", 62),
     ("keep-stagings-in-sync", 61),
     ("late-sync", 29),
-    ("lease-from-arrival", 56),
+    ("lease-from-arrival", 284),
     ("lease-from-arrival", 190),
     ("no-checkpoint", 377),
     ("no-keep-alives", 79),

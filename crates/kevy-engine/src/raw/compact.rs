@@ -90,6 +90,21 @@ impl<const N: usize> CompactBytes<N> {
         unsafe { self.content.as_ptr().cast::<*mut T>().read_unaligned() }
     }
 
+    /// The first byte, or 0 if there is none. Owners keep their flags there, and this spares them working out the length.
+    #[expect(clippy::inline_always, reason = "the call costs more than the body")]
+    #[inline(always)]
+    pub(crate) fn first_or_zero(&self) -> u8 {
+        // SAFETY: by the invariant, each of these markers says that there is a first byte, and where.
+        unsafe {
+            match self.marker {
+                0 => 0,
+                1..ON_HEAP => self.content[0].assume_init(),
+                ON_HEAP..BOXED => *self.address::<u8>(),
+                BOXED => self[0],
+            }
+        }
+    }
+
     /// The length of [`CompactBytes::heap`].
     #[inline]
     pub(crate) fn heap_len(&self) -> usize {
@@ -217,7 +232,10 @@ mod tests {
             assert_eq!(bytes.heap().is_empty(), length <= N);
             bytes.reverse();
             bytes = [&bytes[..], &[7]].concat().into();
-            assert_eq!(copy[..], expected);
+            assert_eq!(
+                (&copy[..], bytes.first_or_zero()),
+                (&expected[..], bytes[0])
+            );
             expected.reverse();
             expected.push(7);
             assert_eq!(bytes[..], expected);

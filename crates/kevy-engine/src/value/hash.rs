@@ -19,7 +19,7 @@ use crate::Effects;
 use crate::deadline_index::RECORD_BYTES;
 use crate::keyspace::{Encoding, Value};
 use crate::mover::Mover;
-use crate::segmented::draw_to_front;
+use crate::segmented::{POSITIONS, draw_to_front};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
@@ -157,6 +157,7 @@ impl Hash {
     /// small hash gives everything at once. A field present from the first step to the last is met at least once.
     pub fn scan(&self, from: u64, count: usize, now_ms: i64) -> (Vec<Field<'_>>, Option<u64>) {
         match &self.0 {
+            Form::Packed(packed) if packed.is_outgrown() && from >= POSITIONS => (Vec::new(), None),
             Form::Packed(_) => (self.fields(now_ms).collect(), None),
             Form::Large(large) => {
                 let (mut found, next) = large.scan(from, count);

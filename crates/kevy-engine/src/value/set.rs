@@ -21,7 +21,7 @@ use crate::keyspace::{Encoding, Value};
 use crate::mover::Mover;
 use crate::number::parse_i64;
 use crate::raw::CompactBytes;
-use crate::segmented::draw_to_front;
+use crate::segmented::{POSITIONS, draw_to_front};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use ints::Ints;
@@ -186,7 +186,8 @@ impl Set {
     /// end). A member that is there from the first step, which starts at 0, to the last is met at least once.
     pub fn scan(&self, from: u64, count: usize) -> (Vec<Member<'_>>, Option<u64>) {
         let Form::Large(large) = &self.form else {
-            return (self.iter().collect(), None);
+            let has_ended = from >= POSITIONS && self.encoding() == Encoding::Hashtable;
+            return (self.iter().take_while(|_| !has_ended).collect(), None);
         };
         let (found, next) = large.scan(from, count);
         (found.into_iter().map(Member::from).collect(), next)

@@ -9,7 +9,7 @@
 use super::field::Field;
 use crate::mover::Mover;
 use crate::raw::CompactBytes;
-use crate::varint::{MAX_VARINT_BYTES, read_varint, write_varint};
+use crate::varint::{push_varint, read_varint, varint_len};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -123,18 +123,17 @@ impl Packed {
     /// The head, and how many bytes it takes.
     #[inline]
     fn head(&self) -> (usize, usize) {
-        match self.0.first() {
-            Some(&short) if short < 0x80 => (short.into(), 1),
-            Some(_) | None => read_varint(&self.0),
+        match self.0.first_or_zero() {
+            0 => (0, self.0.len().min(1)),
+            short @ 1..0x80 => (short.into(), 1),
+            _ => read_varint(&self.0),
         }
     }
 
     /// They are the lowest bits of the first byte.
     #[inline]
     fn flags(&self) -> usize {
-        self.0
-            .first()
-            .map_or(0, |head| usize::from(*head) % (1 << FLAG_BITS))
+        usize::from(self.0.first_or_zero()) % (1 << FLAG_BITS)
     }
 
     /// The field called `name`, and where it lies.
@@ -151,21 +150,24 @@ impl Packed {
 
     /// Puts `field` in the place of `range`, which holds one field or lies empty at the end.
     fn splice(&mut self, range: Range<usize>, field: Option<Field<'_>>) {
-        let len = self.len() + usize::from(field.is_some()) - usize::from(!range.is_empty());
-        let may_lose_deadlines = self.has_deadlines() && !range.is_empty();
+        let (head, head_bytes) = self.head();
+        let len =
+            (head >> FLAG_BITS) + usize::from(field.is_some()) - usize::from(!range.is_empty());
+        let may_lose_deadlines = head & HAS_DEADLINES != 0 && !range.is_empty();
         let gains_deadline = field.is_some_and(|field| field.deadline.is_some());
-        let new = field.map(Field::to_bytes).unwrap_or_default();
-        if new.len() == range.len() {
-            self.0[range].copy_from_slice(&new);
-        } else {
-            let mut buffer = [0; MAX_VARINT_BYTES];
-            let head = write_varint(&mut buffer, len << FLAG_BITS | self.flags());
-            let (before, after) = (&self.0[self.head().1..range.start], &self.0[range.end..]);
-            self.0 = CompactBytes::concat(&[head, before, &new, after]);
+        let flags = (head % (1 << FLAG_BITS)) | (usize::from(gains_deadline) * HAS_DEADLINES);
+        let (head, old) = (len << FLAG_BITS | flags, &self.0[..]);
+        let (before, after) = (&old[head_bytes..range.start], &old[range.end..]);
+        let kept_bytes = varint_len(head) + before.len() + after.len();
+        let mut bytes = Vec::with_capacity(kept_bytes + field.map_or(0, Field::len_bytes));
+        push_varint(&mut bytes, head);
+        bytes.extend_from_slice(before);
+        if let Some(field) = field {
+            field.push(&mut bytes);
         }
-        if gains_deadline {
-            self.0[0] |= HAS_DEADLINES as u8;
-        } else if may_lose_deadlines && self.iter().all(|field| field.deadline.is_none()) {
+        bytes.extend_from_slice(after);
+        self.0 = bytes.into();
+        if may_lose_deadlines && self.iter().all(|field| field.deadline.is_none()) {
             self.0[0] &= !(HAS_DEADLINES as u8);
         }
     }

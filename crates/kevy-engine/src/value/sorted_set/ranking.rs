@@ -8,6 +8,8 @@
 //! The tree does not know members: who searches brings a function that says how an element lies to the one sought. A run
 //! of elements that are removed together goes leaf by leaf.
 
+mod leaf;
+
 use crate::heap::allocated;
 use crate::mover::Mover;
 use alloc::boxed::Box;
@@ -465,89 +467,6 @@ impl Node {
         let rest = right.split(len - self.len());
         self.append(right);
         rest
-    }
-}
-
-impl Leaf {
-    fn new() -> Box<Self> {
-        Box::new(Self {
-            scores: [0.0; LEAF_ELEMENTS],
-            ids: [0; LEAF_ELEMENTS],
-            len: 0,
-        })
-    }
-
-    #[inline]
-    fn element(&self, at: usize) -> Element {
-        Element {
-            score: self.scores[at],
-            id: self.ids[at],
-        }
-    }
-
-    fn partition_point(&self, before: impl Fn(Element) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len);
-        while low < high {
-            let middle = usize::midpoint(low, high);
-            if before(self.element(middle)) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
-    }
-
-    fn insert(&mut self, at: usize, element: Element) -> Option<Box<Self>> {
-        if self.len < LEAF_ELEMENTS {
-            self.put(at, element);
-            return None;
-        }
-        // Elements that come in order leave full leaves behind.
-        let middle = if at == LEAF_ELEMENTS {
-            LEAF_ELEMENTS
-        } else {
-            LEAF_ELEMENTS / 2
-        };
-        let mut right = self.split(middle);
-        if at < middle {
-            self.put(at, element);
-        } else {
-            right.put(at - middle, element);
-        }
-        Some(right)
-    }
-
-    fn put(&mut self, at: usize, element: Element) {
-        self.scores.copy_within(at..self.len, at + 1);
-        self.ids.copy_within(at..self.len, at + 1);
-        self.scores[at] = element.score;
-        self.ids[at] = element.id;
-        self.len += 1;
-    }
-
-    fn remove(&mut self, range: Range<usize>) {
-        self.scores.copy_within(range.end..self.len, range.start);
-        self.ids.copy_within(range.end..self.len, range.start);
-        self.len -= range.len();
-    }
-
-    fn split(&mut self, at: usize) -> Box<Self> {
-        let mut right = Self::new();
-        right.append_parts(&self.scores[at..self.len], &self.ids[at..self.len]);
-        self.len = at;
-        right
-    }
-
-    fn append(&mut self, other: &Self) {
-        self.append_parts(&other.scores[..other.len], &other.ids[..other.len]);
-    }
-
-    fn append_parts(&mut self, scores: &[f64], ids: &[u32]) {
-        let end = self.len + scores.len();
-        self.scores[self.len..end].copy_from_slice(scores);
-        self.ids[self.len..end].copy_from_slice(ids);
-        self.len = end;
     }
 }
 
