@@ -262,17 +262,40 @@ fn what_redis_8_propagates_for_streams_is_applied_and_logged() {
     );
 }
 
+/// Sends an `HPERSIST` that arrives after the deadline of two of its fields. The primary removes `gone` later, so only `kept` was alive there.
+fn send_late_persist(primary: &mut Scripted) {
+    let passed = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() - 1;
+    primary.send(&format!(
+        "SELECT 1; HSET h kept 1 gone 1 live 1; HPEXPIREAT h {passed} FIELDS 2 kept gone; HEXPIRE h 999 FIELDS 1 live; \
+         HPERSIST h FIELDS 3 kept gone live; HDEL h gone; SELECT 0"
+    ));
+}
+
+#[test]
+fn a_cut_over_keeps_a_field_whose_persist_has_just_arrived_late() {
+    let (mut kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
+    primary.attach(&kevy);
+    primary.send_snapshot(SNAPSHOT.len());
+    send_late_persist(&mut primary);
+    primary.send("SET later 1");
+    process::poll(|| (kevy.connect().run("GET later") == Reply::bulk("1")).then_some(())).unwrap();
+    run(&mut kevy.connect(), "REPLICAOF NO ONE");
+    for _ in 0..2 {
+        let mut client = kevy.connect();
+        run(&mut client, "SELECT 1");
+        let times = client.run("HTTL h FIELDS 3 kept gone live");
+        assert_eq!(times.items(), [-1, -2, -1].map(Reply::Integer));
+        kevy.kill();
+        kevy.start_again();
+    }
+}
+
 #[test]
 fn a_field_that_was_persisted_just_before_its_deadline_stays_although_the_request_arrives_late() {
     let (kevy, mut primary) = (Node::primary(2, ""), Scripted::listen());
     primary.attach(&kevy);
     primary.send_snapshot(SNAPSHOT.len());
-    let passed = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() - 1;
-    // The primary removes `gone` later, so only `kept` was alive there.
-    primary.send(&format!(
-        "SELECT 1; HSET h kept 1 gone 1 live 1; HPEXPIREAT h {passed} FIELDS 2 kept gone; HEXPIRE h 999 FIELDS 1 live; \
-         HPERSIST h FIELDS 3 kept gone live; HDEL h gone; SELECT 0"
-    ));
+    send_late_persist(&mut primary);
     let mut client = kevy.connect();
     run(&mut client, "SELECT 1");
     let expected = [-1, -2, -1].map(Reply::Integer);

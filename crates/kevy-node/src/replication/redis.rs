@@ -74,6 +74,8 @@ pub(super) struct Redis {
     ambiguous_commands: u64,
     /// Units whose commits are not in all logs, each with the offset behind it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
+    /// The shard has put off a part of a request. A cut-over waits for it.
+    has_deferred_work: bool,
     /// How far an elected primary is with its last snapshot.
     load: Load,
     /// The node has started only to lead again.
@@ -113,6 +115,7 @@ impl Redis {
             loaded_keys: 0,
             ambiguous_commands: 0,
             unlogged: VecDeque::new(),
+            has_deferred_work: false,
             load: Load::Whole,
             is_cut_over: false,
         }

@@ -16,7 +16,6 @@ use kevy_log::OpenParts;
 use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_proto::resp::ErrorReply;
 use kevy_replicate::Aim;
-use kevy_replicate::psync::Psync;
 
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
@@ -157,9 +156,8 @@ impl Replication {
 
     /// Says that what was taken is applied.
     pub(crate) fn tell_stopped(&mut self) {
-        let is_settled = self.pending.is_empty()
-            && self.install.is_none()
-            && self.psync().is_none_or(Psync::is_at_rest);
+        let is_settled =
+            self.pending.is_empty() && self.install.is_none() && self.is_redis_at_rest();
         if self.is_stopping && is_settled {
             self.is_stopping = false;
             self.tell_election(Notice::PositionDue);

@@ -44,14 +44,6 @@ pub(in crate::exec) struct Applier {
     shortened_bytes: usize,
 }
 
-impl Applier {
-    /// Whether the primary has had the time to remove the fields that were left out of the oldest `HPERSIST`.
-    fn has_due_persist(&self, now: Now) -> bool {
-        let oldest = self.shortened.front();
-        oldest.is_some_and(|(arrival, ..)| now.unix.0 - arrival.0 > newer::FIELD_REMOVAL_MS)
-    }
-}
-
 #[derive(Debug)]
 struct Snapshot {
     reader: FileReader,
@@ -71,7 +63,7 @@ enum Action {
 impl Shard {
     /// Whether there is something to apply, and the logs take it. Otherwise the link is not read, and the primary holds it.
     pub(crate) fn has_work_from_redis(&self) -> bool {
-        let has_due_persist = self.exec.upstream.has_due_persist(self.env.now());
+        let has_due_persist = self.has_due_persist();
         let has_work = |of: &Replication| of.has_redis_work(has_due_persist);
         let is_able = |it: &crate::store::Admission| !it.is_congested && !it.has_log_fault;
         self.replication.as_deref().is_some_and(has_work)
@@ -95,7 +87,7 @@ impl Shard {
             let mut commits = Dependencies::default();
             self.end_unit(&mut commits);
             if let Some(replication) = &mut self.replication {
-                replication.end_redis_unit(commits);
+                replication.end_redis_unit(commits, !self.exec.upstream.shortened.is_empty());
             }
             self.exec.upstream.is_at_work = false;
         }
@@ -132,11 +124,25 @@ impl Shard {
         }
     }
 
+    /// Whether the fields that were left out of the oldest `HPERSIST` are to be persisted: the primary has had the time to remove them,
+    /// or its stream has ended for a cut-over.
+    fn has_due_persist(&self) -> bool {
+        let replication = self.replication.as_deref();
+        self.exec
+            .upstream
+            .shortened
+            .front()
+            .is_some_and(|(arrival, ..)| {
+                self.env.now().unix.0 - arrival.0 > newer::FIELD_REMOVAL_MS
+                    || replication.is_some_and(Replication::has_drained_redis_stream)
+            })
+    }
+
     /// Persists the fields that were taken for expired, and that the primary has not removed since. Returns the bytes of the requests.
     fn complete_persists(&mut self) -> usize {
         let (selected, mut spent_bytes) = (self.exec.upstream.database, 0);
         while spent_bytes < BYTES_PER_TURN
-            && self.exec.upstream.has_due_persist(self.env.now())
+            && self.has_due_persist()
             && let Some((arrival, database, request)) = self.exec.upstream.shortened.pop_front()
         {
             self.exec.upstream.shortened_bytes -= request.len_bytes();

@@ -134,6 +134,17 @@ impl Replication {
             }
     }
 
+    /// Whether this node stops following, and has applied all that it has received.
+    pub(crate) fn has_drained_redis_stream(&self) -> bool {
+        self.is_stopping && self.psync().is_some_and(|psync| !psync.has_work())
+    }
+
+    /// Whether all that came from a Redis is applied and logged, also the parts that the shard has put off.
+    pub(in crate::replication) fn is_redis_at_rest(&self) -> bool {
+        let has_deferred_work = self.redis.as_ref().is_some_and(|of| of.has_deferred_work);
+        self.psync().is_none_or(Psync::is_at_rest) && !self.has_redis_work(has_deferred_work)
+    }
+
     /// The next thing to apply. [`Self::end_redis_work`] must follow.
     pub(crate) fn poll_redis_work(&mut self, env: &Env) -> Option<Work> {
         let has_work = self.has_redis_work(false);
@@ -168,11 +179,12 @@ impl Replication {
     }
 
     /// A unit has ended. Its offset is acknowledged once `commits` are in the logs.
-    pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies) {
+    pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies, has_deferred_work: bool) {
         let offset = self.psync().and_then(Psync::applied_bytes);
         let Some(redis) = &mut self.redis else {
             return;
         };
+        redis.has_deferred_work = has_deferred_work;
         if redis.unlogged.len() == UNLOGGED_UNITS
             && let Some((_, earlier)) = redis.unlogged.pop_back()
         {
