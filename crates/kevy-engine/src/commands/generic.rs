@@ -269,7 +269,7 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
             cx.effects.in_database(to, |of| of.emit(&[b"DEL", key]));
             cx.effects.emit(&[b"MOVE", key, args.at(2)]);
         }
-        cx.keyspace.put(entry);
+        cx.keyspace.put_as_changed(entry);
         for (database, class, event) in [
             (to, EventClasses::NEW, "new"),
             (from, EventClasses::GENERIC, "move_from"),

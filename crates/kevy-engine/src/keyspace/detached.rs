@@ -101,6 +101,16 @@ impl Keyspace {
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
+    /// As [`Keyspace::put`], but under LRM the running command counts as a change of the key.
+    pub(crate) fn put_as_changed(&mut self, detached: Detached) {
+        if self.is_lrm() {
+            self.in_database(detached.database, |keyspace| {
+                keyspace.note_write(keyspace.table.hash(detached.entry.key()));
+            });
+        }
+        self.put(detached);
+    }
+
     /// Puts an entry in its database as it is, in the place of what its key held.
     pub fn put(&mut self, detached: Detached) {
         let mut entry = detached.entry;

@@ -148,6 +148,7 @@ fn under_an_lrm_policy_only_changes_end_the_idle_time_of_a_key() {
         ("MSET a 1 b 2", "b", true),
         ("EXPIRE a 1000", "a", true),
         ("RENAME a c", "c", true),
+        ("MOVE a 1\r\nSELECT 1", "a", true),
         ("EVAL \"return redis.call('SET', 'a', 1)\" 1 a", "a", true),
     ] {
         let mut process = Process::new(2, 2);
