@@ -36,6 +36,7 @@ pub struct Eviction {
     /// `maxmemory-policy` is [`TINY_LFU`]. The settings then say `allkeys-lfu`.
     pub is_tiny_lfu: bool,
     /// `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm`. The settings then say the LRU policy for the same keys.
+    #[doc(hidden)]
     pub is_lrm: bool,
     /// `activedefrag`.
     pub active_defrag: bool,
@@ -72,6 +73,7 @@ impl Default for Eviction {
 
 impl Eviction {
     /// The value of `maxmemory-policy`, where the settings say `policy`.
+    #[doc(hidden)]
     pub fn policy_name(self, policy: MaxmemoryPolicy) -> &'static str {
         let further = FURTHER_POLICIES.iter().find(|(_, base)| *base == policy);
         let further = further.filter(|_| self.is_tiny_lfu || self.is_lrm);

@@ -114,6 +114,7 @@ struct Replica {
 #[non_exhaustive]
 pub struct ReplicaReport {
     /// The number that its [`Applicant`] had.
+    #[doc(hidden)]
     pub connection: u64,
     /// Where its clients connect.
     pub address: (String, u16),
