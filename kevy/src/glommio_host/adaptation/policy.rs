@@ -42,7 +42,7 @@ const REGRET: Duration = Duration::from_secs(1);
 /// For how long a mistake is not repeated, at first and at most. The time grows fourfold with each.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(256));
 /// A throughput that has changed by this factor means another load, to which earlier mistakes do not apply.
-const OTHER_LOAD: f64 = 2.0;
+const OTHER_LOAD: f64 = 1.5;
 
 /// Why the present number of shards is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,11 +184,13 @@ impl Policy {
         if whole.length >= TRIAL && self.undo_slower_increase(&whole, now) {
             return Vec::new();
         }
-        // If fewer shards are no faster now, it was the load that changed, as when values grow.
-        if let Some(undone) = self.undone_rate.take_if(|_| whole.length >= RETRIAL)
-            && whole.commands_per_second < undone
-        {
-            self.spreading.until = now;
+        if let Some(undone) = self.undone_rate.take_if(|_| whole.length >= RETRIAL) {
+            // If fewer shards are no faster now, it was the load that changed, as when values grow.
+            if whole.commands_per_second < undone {
+                self.spreading.until = now;
+            }
+            // The verdict holds for the load of this moment. A later, longer window may already contain another.
+            self.spreading.note_rate(now, whole.commands_per_second);
         }
         if let Some(saturated) = self.saturated_window()
             && self.spread(&saturated, now)
@@ -199,8 +201,8 @@ impl Policy {
             if whole.client_load < RELAXED {
                 self.spreading = Backoff::default();
             }
-            self.spreading.note_rate(whole.commands_per_second);
-            self.gathering.note_rate(whole.commands_per_second);
+            self.spreading.note_rate(now, whole.commands_per_second);
+            self.gathering.note_rate(now, whole.commands_per_second);
             if self.gather(&whole, now) {
                 return Vec::new();
             }
@@ -370,7 +372,11 @@ impl Backoff {
     }
 
     /// Forgets the mistakes once the load is another.
-    fn note_rate(&mut self, rate: f64) {
+    fn note_rate(&mut self, now: Duration, rate: f64) {
+        // After the backoff the change may have been repeated, and another number of shards has another throughput.
+        if now >= self.until {
+            return;
+        }
         let known = *self.rate.get_or_insert(rate);
         if rate > known * OTHER_LOAD || rate * OTHER_LOAD < known {
             *self = Self::default();

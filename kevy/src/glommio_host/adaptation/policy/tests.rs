@@ -12,8 +12,8 @@ struct Workload {
     others: (f64, f64),
     /// The throughput for the same work with more than one active shard.
     efficiency: f64,
-    /// From this time on every command costs four times as much.
-    dearer_from: Duration,
+    /// Between these times every command costs four times as much.
+    dearer: (Duration, Duration),
 }
 
 const IDLE: Workload = steady(0.0, 0.0);
@@ -23,7 +23,7 @@ const fn steady(demand: f64, others: f64) -> Workload {
         demand,
         others: (others, others),
         efficiency: 1.0,
-        dearer_from: Duration::MAX,
+        dearer: (Duration::MAX, Duration::MAX),
     }
 }
 
@@ -84,12 +84,8 @@ impl Machine {
             1 => (load.others.0, 1.0),
             _ => (load.others.1, load.efficiency),
         };
-        let efficiency = efficiency
-            / if self.sample.at < load.dearer_from {
-                1.0
-            } else {
-                4.0
-            };
+        let is_dearer = (load.dearer.0..load.dearer.1).contains(&self.sample.at);
+        let efficiency = efficiency / if is_dearer { 4.0 } else { 1.0 };
         for (shard, share) in self.sample.shards.iter_mut().zip(&self.shares) {
             let busy = (load.demand * share).min(1.0);
             shard.busy += STEP.mul_f64(busy);
@@ -177,12 +173,26 @@ fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
 #[test]
 fn an_increase_that_only_seemed_slower_is_made_again_at_once() {
     let dearer = Workload {
-        dearer_from: 3 * STEP,
+        dearer: (3 * STEP, Duration::MAX),
         ..steady(3.0, 0.2)
     };
     let changes = Machine::new(2).run(dearer, 10);
     assert!(
         matches!(changes[..], [(60, 2), (_, 1), (..=400, 2)]),
+        "{changes:?}"
+    );
+}
+
+#[test]
+fn an_increase_that_was_slower_during_a_warm_up_is_tried_again_after_it() {
+    let warming_up = Workload {
+        efficiency: 0.6,
+        dearer: (Duration::ZERO, 18 * STEP),
+        ..steady(1.0, 1.0)
+    };
+    let changes = Machine::new(4).run(warming_up, 1);
+    assert!(
+        matches!(changes[..], [(60, 2), (_, 1), (360..=600, 2), ..]),
         "{changes:?}"
     );
 }
