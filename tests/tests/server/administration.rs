@@ -1,9 +1,9 @@
 //! What operators look at: settings that are written back, the slow log, latencies, counters.
 
 use super::info;
-use kevy_tests::process::poll;
+use kevy_tests::process::{Signal, poll};
 use kevy_tests::reply::Reply;
-use kevy_tests::server::{Spec, redis_stands_in};
+use kevy_tests::server::{Redis, Spec, redis_stands_in};
 use tempfile::TempDir;
 
 #[test]
@@ -225,4 +225,42 @@ fn version_7_4_is_reported_with_its_counts_of_watchers_and_subscribers() {
         &mut client,
         "pubsub_clients:0 watching_clients:1 total_watched_keys:1",
     );
+}
+
+#[test]
+fn info_has_every_field_that_redis_has() {
+    let redis = Redis::start_in(TempDir::new().unwrap(), &["--appendonly", "yes"]);
+    let server = Spec::threads(2).durable().start();
+    let ours = server.connect().run("INFO").text();
+    let theirs = redis.connect().run("INFO").text();
+    let names = theirs.lines().filter_map(|line| line.split_once(':'));
+    let missing: Vec<_> = names
+        .map(|(name, _)| name)
+        .filter(|name| !ours.contains(&format!("\n{name}:")))
+        .collect();
+    assert_eq!(missing, [""; 0]);
+}
+
+#[test]
+fn info_counts_reads_loaded_keys_and_the_time_above_maxmemory() {
+    if redis_stands_in() {
+        return;
+    }
+    let server = Spec::threads(2).durable().start();
+    assert_eq!(server.connect().run("MSET a 1 b 2 c 3"), Reply::ok());
+    let (_, directory) = server.stop(Signal::TERM);
+    let server = Spec::threads(2).durable().start_in(directory);
+    let mut client = server.connect();
+    let mut number = |name: &str| info(&mut client, "all", name).parse::<u64>().unwrap();
+    assert_eq!(number("rdb_last_load_keys_loaded"), 3);
+    assert_eq!(number("total_eviction_exceeded_time"), 0);
+    for name in ["total_reads_processed", "total_writes_processed"] {
+        let before = number(name);
+        assert_eq!(number(name), before + 1, "{name}");
+    }
+    assert_eq!(server.connect().run("CONFIG SET maxmemory 1"), Reply::ok());
+    poll(|| (number("current_eviction_exceeded_time") > 0).then_some(())).unwrap();
+    assert_eq!(server.connect().run("CONFIG SET maxmemory 0"), Reply::ok());
+    poll(|| (number("current_eviction_exceeded_time") == 0).then_some(())).unwrap();
+    assert!(number("total_eviction_exceeded_time") > 0);
 }

@@ -259,6 +259,10 @@ impl Durability {
         self.loading.is_some() && self.startup_fault(env).is_none()
     }
 
+    pub(crate) fn loaded_keys(&self) -> u64 {
+        self.loaded_keys
+    }
+
     pub(super) fn poll_loading(&mut self, env: &Env, stores: &Stores) -> Option<DiskOperation> {
         let unix_ms = env.config().now.unix.0;
         if env.failure().is_some() || !stores.has_joined() {
@@ -391,9 +395,11 @@ impl Durability {
         log.is_serving = true;
         log.journal
             .settle_earlier_runs(env.now().monotonic, log.commit_epoch);
+        let keys = stores.inspect(env.id(), |store| store.keyspace.len());
+        self.loaded_keys = keys.unwrap_or(0) as u64;
         tracing::info!(
             shard = env.id().0,
-            keys = stores.inspect(env.id(), |store| store.keyspace.len()),
+            keys,
             after_clean_shutdown = log.follows_clean_shutdown,
             "Data loaded from disk: {:.3} seconds",
             env.now()

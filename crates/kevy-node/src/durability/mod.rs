@@ -101,6 +101,8 @@ pub(crate) struct Durability {
     log: Option<Box<Log>>,
     /// Set while it is switched off.
     closing: Option<switching::Closing>,
+    /// How many keys the start has loaded from disk.
+    loaded_keys: u64,
     /// Operations of the journal that have not ended.
     journal_operations: usize,
     /// The host's limit on the size of a file.
@@ -122,6 +124,7 @@ impl Durability {
             loading: Loading::begin(config, shards),
             log: None,
             closing: None,
+            loaded_keys: 0,
             journal_operations: 0,
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),

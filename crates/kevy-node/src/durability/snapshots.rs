@@ -56,6 +56,7 @@ pub(crate) struct SnapshotControl {
     /// Who is to be told when the one that is wanted or under way has ended.
     callers: Vec<Caller>,
     pub(super) report: SaveReport,
+    failed_rewrites: u64,
     /// Changes that had been counted when the last one began.
     changes_before: u64,
     /// The same for the last one that succeeded.
@@ -119,6 +120,7 @@ impl SnapshotControl {
             running: None,
             position: 0,
             callers: Vec::new(),
+            failed_rewrites: 0,
             report: SaveReport {
                 last_save_seconds: now.unix.0 / 1000,
                 ..SaveReport::default()
@@ -343,6 +345,11 @@ impl Log {
         }
     }
 
+    /// How many snapshots that were to make the log shorter have failed in a row.
+    pub(crate) fn failed_rewrites(&self) -> u64 {
+        self.snapshots.failed_rewrites
+    }
+
     /// A snapshot has ended. This shard's store is latched.
     pub(crate) fn end_snapshot(
         &mut self,
@@ -367,6 +374,7 @@ impl Log {
             }
             SaveKind::Rewrite => {
                 report.last_rewrite_failed = fault.is_some();
+                control.failed_rewrites = fault.map_or(0, |_| control.failed_rewrites + 1);
                 report.last_rewrite_took = Some(took);
                 report.rewrites += u64::from(fault.is_none());
             }

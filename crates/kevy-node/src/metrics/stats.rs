@@ -53,6 +53,35 @@ struct Sampled {
     commands: u64,
     input_bytes: u64,
     output_bytes: u64,
+    replicated_input_bytes: u64,
+    replicated_output_bytes: u64,
+    turns: u64,
+    busy: Duration,
+}
+
+/// What happened per second between the last two samples.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rates {
+    pub(crate) replicated_input_bytes: u64,
+    pub(crate) replicated_output_bytes: u64,
+    pub(crate) turns: u64,
+    pub(crate) busy_micros: u64,
+}
+
+/// What active expiry has cost.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ExpiryStats {
+    pub(crate) time: Duration,
+    /// Turns that have used up their budget while more keys were due.
+    pub(crate) limited_turns: u64,
+}
+
+/// For how long memory has been above `maxmemory`, to the precision of a sample.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ExcessTime {
+    pub(crate) total: Duration,
+    /// Since it was last within the limit.
+    pub(crate) current: Duration,
 }
 
 /// Counters of one shard since its start (or `CONFIG RESETSTAT`).
@@ -129,6 +158,17 @@ pub struct Stats {
     /// In a summary: what the table of tracked keys takes.
     pub(crate) tracking_bytes: usize,
     pub(crate) compaction: CompactionStats,
+    pub(crate) expiry: ExpiryStats,
+    pub(crate) excess_time: ExcessTime,
+    pub(crate) rates: Rates,
+    /// Bytes received from the primary and from replicas.
+    pub(crate) replicated_input_bytes: u64,
+    /// Times that bytes were received from a client, and sent to one.
+    pub(crate) reads: u64,
+    pub(crate) writes: u64,
+    /// In a summary: keys that the start has loaded, and how many snapshots for the log have failed in a row.
+    pub(crate) loaded_keys: u64,
+    pub(crate) failed_rewrites: u64,
     /// How many turns there were.
     pub(crate) turns: u64,
     /// How long all turns took together.
@@ -187,6 +227,14 @@ impl Stats {
             watched_keys: 0,
             tracking_bytes: 0,
             compaction: CompactionStats::default(),
+            expiry: ExpiryStats::default(),
+            excess_time: ExcessTime::default(),
+            rates: Rates::default(),
+            replicated_input_bytes: 0,
+            reads: 0,
+            writes: 0,
+            loaded_keys: 0,
+            failed_rewrites: 0,
             turns: 0,
             busy: Duration::ZERO,
             sync_lag: Duration::ZERO,
@@ -217,6 +265,20 @@ impl Stats {
         if let Some(command) = self.command(index) {
             command.nanos += nanos;
         }
+    }
+
+    /// Counts bytes that one read has brought from a client.
+    #[inline]
+    pub(crate) fn count_read(&mut self, bytes: usize) {
+        self.input_bytes += bytes as u64;
+        self.reads += 1;
+    }
+
+    /// Counts bytes that one write has sent to a client.
+    #[inline]
+    pub(crate) fn count_write(&mut self, bytes: usize) {
+        self.output_bytes += bytes as u64;
+        self.writes += 1;
     }
 
     /// Counts an error reply.
@@ -296,6 +358,8 @@ impl Stats {
             errors: std::mem::take(&mut copy.errors),
             blocking_keys: copy.blocking_keys,
             core: copy.core,
+            loaded_keys: copy.loaded_keys,
+            failed_rewrites: copy.failed_rewrites,
             pubsub_clients: copy.pubsub_clients,
             watching_clients: copy.watching_clients,
             watched_keys: copy.watched_keys,
@@ -314,6 +378,17 @@ impl Stats {
         self.sync_lag = now.saturating_since(since);
     }
 
+    /// Counts the time since the last sample if memory is above `maxmemory`. [`Stats::sample`] must follow.
+    pub(crate) fn sample_excess(&mut self, now: Instant, exceeds_maxmemory: bool) {
+        let (time, elapsed) = (&mut self.excess_time, now.saturating_since(self.sampled.at));
+        if exceeds_maxmemory {
+            time.total += elapsed;
+            time.current += elapsed;
+        } else {
+            time.current = Duration::ZERO;
+        }
+    }
+
     /// Takes a sample for what `INFO` tells per second, once a cron.
     pub fn sample(&mut self, now: Now, used_bytes: usize) {
         self.peak_bytes = self.peak_bytes.max(used_bytes);
@@ -326,8 +401,24 @@ impl Stats {
         self.ops_per_second = rate(self.commands_processed, before.commands);
         self.input_bytes_per_second = rate(self.input_bytes, before.input_bytes);
         self.output_bytes_per_second = rate(self.output_bytes, before.output_bytes);
+        self.rates = Rates {
+            replicated_input_bytes: rate(
+                self.replicated_input_bytes,
+                before.replicated_input_bytes,
+            ),
+            replicated_output_bytes: rate(
+                self.replicated_output_bytes,
+                before.replicated_output_bytes,
+            ),
+            turns: rate(self.turns, before.turns),
+            busy_micros: rate(self.busy.as_micros() as u64, before.busy.as_micros() as u64),
+        };
         self.sampled = Sampled {
             at: now.monotonic,
+            replicated_input_bytes: self.replicated_input_bytes,
+            replicated_output_bytes: self.replicated_output_bytes,
+            turns: self.turns,
+            busy: self.busy,
             commands: self.commands_processed,
             input_bytes: self.input_bytes,
             output_bytes: self.output_bytes,

@@ -161,6 +161,7 @@ impl Shard {
             }
             Owner::Replication if self.lifecycle.is_closing_log => {}
             Owner::Replication => {
+                self.metrics.stats().replicated_input_bytes += bytes.len() as u64;
                 self.with_replication(|replication, cx| {
                     replication.link_bytes(cx.env, slot, bytes);
                 });
@@ -199,7 +200,7 @@ impl Shard {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;
         };
-        self.metrics.stats().input_bytes += bytes.len() as u64;
+        self.metrics.stats().count_read(bytes.len());
         session.may_batch = true;
         session.has_passed_barrier = false;
         if session.input.is_empty() && session.state == State::Open {
@@ -232,7 +233,7 @@ impl Shard {
                 return;
             }
         }
-        self.metrics.stats().output_bytes += count as u64;
+        self.metrics.stats().count_write(count);
         let Some(session) = self.clients.session_mut(slot) else {
             return;
         };

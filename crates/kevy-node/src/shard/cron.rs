@@ -58,10 +58,12 @@ impl Shard {
         self.plan_compaction();
         self.stores.refresh_rank(self.env.now());
         self.note_key_count(keys);
+        let (now, exceeds_maxmemory) = (self.env.now().monotonic, self.exceeds_maxmemory());
+        self.metrics.stats().sample_excess(now, exceeds_maxmemory);
         self.metrics.stats().sample(self.env.now(), used_bytes);
         self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
         let ends = self.durability.log().map(|log| (log.stable(), log.end()));
-        let ((stable, end), now) = (ends.unwrap_or_default(), self.env.now().monotonic);
+        let (stable, end) = ends.unwrap_or_default();
         self.metrics.stats().sample_log(now, stable, end);
         self.metrics.stats().mark_stale();
         self.report();

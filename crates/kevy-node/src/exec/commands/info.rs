@@ -5,10 +5,11 @@ mod persistence;
 mod redis_link;
 mod replication;
 mod resources;
+mod stats;
 mod topology;
 
 use super::{Answered, Outcome};
-use crate::clients::{Session, Topic};
+use crate::clients::Session;
 use crate::durability::SaveReport;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::exec::control::summary::Summary;
@@ -21,6 +22,7 @@ use kevy_proto::resp::Args;
 use persistence::persistence;
 use replication::replication;
 use resources::{cpu, memory};
+use stats::stats;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -55,12 +57,6 @@ const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
         section("Sentinel", &shard.sentinel_info())
     }),
 ];
-
-/// Redis's counters of mechanisms that kevy does not have.
-const UNUSED_STATS: &str = "latest_fork_usec total_forks dump_payload_sanitizations migrate_cached_sockets slave_expires_tracked_keys \
-    active_defrag_key_hits active_defrag_key_misses current_active_defrag_time \
-    io_threaded_reads_processed io_threaded_writes_processed reply_buffer_shrinks reply_buffer_expands acl_access_denied_auth \
-    acl_access_denied_cmd acl_access_denied_key acl_access_denied_channel";
 
 /// `INFO [section ...]`.
 pub(super) fn info(
@@ -210,6 +206,9 @@ fn server(shard: &Shard, total: &Total) -> String {
             ("arch_bits", usize::BITS.to_string()),
             ("monotonic_clock", "POSIX clock_gettime".to_owned()),
             ("multiplexing_api", process.multiplexing_api.clone()),
+            ("atomicvar_api", "core::sync::atomic".to_owned()),
+            // Redis reports this version if another compiler has built it.
+            ("gcc_version", "0.0.0".to_owned()),
             ("process_id", process.id.to_string()),
             ("process_supervised", "no".to_owned()),
             ("run_id", process.run_id.clone()),
@@ -229,12 +228,23 @@ fn server(shard: &Shard, total: &Total) -> String {
             ("executable", process.executable.clone()),
             ("config_file", process.config_file.clone()),
             ("io_threads_active", "0".to_owned()),
+            ("listener0", tcp_listener(shard)),
             ("shards", shard.shards().to_string()),
             (
                 "accepting_shards",
                 shard.env.settings().accepting_shards().to_string(),
             ),
         ],
+    )
+}
+
+fn tcp_listener(shard: &Shard) -> String {
+    let server = &shard.env.settings().server;
+    let addresses = server.bind.iter().map(|address| format!("bind={address},"));
+    format!(
+        "name=tcp,{}port={}",
+        addresses.collect::<String>(),
+        server.port
     )
 }
 
@@ -294,130 +304,6 @@ fn clients(shard: &Shard, total: &Total) -> String {
             ),
         ],
     )
-}
-
-fn stats(shard: &Shard, total: &Total) -> String {
-    let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
-    let topics = |topic| shard.clients.directory().len(topic).to_string();
-    let longest_turn = total.max(|s| s.stats.longest_turn.as_micros() as usize);
-    section(
-        "Stats",
-        &[
-            (
-                "total_connections_received",
-                sum(|s| s.stats.connections_received),
-            ),
-            (
-                "total_commands_processed",
-                sum(|s| s.stats.commands_processed),
-            ),
-            ("instantaneous_ops_per_sec", sum(|s| s.stats.ops_per_second)),
-            ("longest_turn_usec", longest_turn.to_string()),
-            ("total_net_input_bytes", sum(|s| s.stats.input_bytes)),
-            ("total_net_output_bytes", sum(|s| s.stats.output_bytes)),
-            (
-                "instantaneous_input_kbps",
-                kilobytes(total.sum(|s| s.stats.input_bytes_per_second)),
-            ),
-            (
-                "instantaneous_output_kbps",
-                kilobytes(total.sum(|s| s.stats.output_bytes_per_second)),
-            ),
-            (
-                "rejected_connections",
-                sum(|s| s.stats.rejected_connections),
-            ),
-            ("expired_keys", sum(|s| s.keyspace.expired)),
-            ("expired_subkeys", sum(|s| s.keyspace.expired_fields)),
-            ("expired_fields", sum(|s| s.keyspace.expired_fields)),
-            ("evicted_keys", sum(|s| s.keyspace.evicted)),
-            ("evicted_clients", sum(|s| s.stats.evicted_clients)),
-            ("keyspace_hits", sum(|s| s.keyspace.hits)),
-            ("keyspace_misses", sum(|s| s.keyspace.misses)),
-            ("pubsub_channels", topics(Topic::Channel)),
-            ("pubsub_patterns", topics(Topic::Pattern)),
-            ("pubsubshard_channels", topics(Topic::ShardChannel)),
-            ("tracking_total_keys", sum(|s| s.tracked_keys as u64)),
-            ("tracking_total_items", sum(|s| s.tracked_items as u64)),
-            (
-                "tracking_total_prefixes",
-                total.max(|s| s.tracked_prefixes).to_string(),
-            ),
-            ("unexpected_error_replies", "0".to_owned()),
-            ("total_error_replies", sum(|s| s.stats.error_replies)),
-            (
-                "client_query_buffer_limit_disconnections",
-                sum(|s| s.stats.query_buffer_limit_disconnections),
-            ),
-            (
-                "client_output_buffer_limit_disconnections",
-                sum(|s| s.stats.output_buffer_limit_disconnections),
-            ),
-            ("protocol_errors", sum(|s| s.stats.protocol_errors)),
-            ("shard_transactions", sum(|s| s.stats.transactions)),
-            (
-                "shard_transactions_in_order",
-                sum(|s| s.stats.transactions_in_order),
-            ),
-            ("shard_locks_refused", sum(|s| s.stats.locks_refused)),
-            ("shard_lock_waits", sum(|s| s.stats.lock_waits)),
-            ("shard_offers", sum(|s| s.stats.offers)),
-            ("shard_batches", sum(|s| s.stats.batches)),
-            ("shard_foreign_parts", sum(|s| s.stats.foreign_parts)),
-            ("shard_locks_held", sum(|s| s.claims as u64)),
-        ],
-    ) + &further_stats(shard, total)
-}
-
-fn further_stats(shard: &Shard, total: &Total) -> String {
-    let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
-    let work = lines(&[
-        (
-            "evicted_scripts",
-            shard.scripts.evicted_scripts().to_string(),
-        ),
-        ("active_defrag_hits", sum(|s| s.stats.compaction.moved)),
-        ("active_defrag_misses", sum(|s| s.stats.compaction.stayed)),
-        (
-            "total_active_defrag_time",
-            sum(|s| s.stats.compaction.time.as_millis() as u64),
-        ),
-        ("eventloop_cycles", sum(|s| s.stats.turns)),
-        (
-            "eventloop_duration_sum",
-            sum(|s| s.stats.busy.as_micros() as u64),
-        ),
-        (
-            "eventloop_duration_cmd_sum",
-            sum(|s| {
-                s.stats
-                    .commands
-                    .iter()
-                    .map(|command| command.nanos)
-                    .sum::<u64>()
-                    / 1000
-            }),
-        ),
-    ]);
-    stats_of_replication(total) + &work + &zeros(UNUSED_STATS)
-}
-
-/// How replicas of this node began. Each shard has a stream of its own, and counts for itself.
-fn stats_of_replication(total: &Total) -> String {
-    let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
-    lines(&[
-        (
-            "total_net_repl_output_bytes",
-            sum(|s| s.stats.replicated_output_bytes),
-        ),
-        ("sync_full", sum(|s| s.stats.full_syncs)),
-        ("sync_partial_ok", sum(|s| s.stats.partial_syncs)),
-        ("sync_partial_err", sum(|s| s.stats.refused_partial_syncs)),
-    ])
-}
-
-fn kilobytes(bytes: u64) -> String {
-    format!("{:.2}", bytes as f64 / 1024.0)
 }
 
 fn modules(_: &Shard, _: &Total) -> String {

@@ -176,6 +176,8 @@ impl Shard {
         (stats.pubsub_clients, stats.watching_clients) = (buffers.subscribers, buffers.watchers);
         stats.databases = figures.databases;
         stats.core = self.env.spread().core;
+        stats.loaded_keys = self.durability.loaded_keys();
+        stats.failed_rewrites = self.durability.log().map_or(0, Log::failed_rewrites);
         Summary {
             stats,
             keyspace: figures.keyspace,

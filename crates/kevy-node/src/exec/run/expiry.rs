@@ -30,6 +30,9 @@ impl Shard {
         let has_more = store.keyspace.expire_due(self.env.now(), most, effects);
         self.exec.expiry_backlog = has_more.then(|| store.keyspace.expires_len());
         let took = self.env.clock().saturating_since(began);
+        let stats = &mut self.metrics.stats().expiry;
+        stats.time += took;
+        stats.limited_turns += u64::from(has_more);
         self.metrics
             .note_latency(&self.env, Event::ExpireCycle, took);
         self.commit_own_effects();

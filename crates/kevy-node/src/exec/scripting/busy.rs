@@ -87,7 +87,7 @@ impl Shard {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;
         };
-        self.metrics.stats().input_bytes += bytes.len() as u64;
+        self.metrics.stats().count_read(bytes.len());
         if session.state != State::Draining {
             session.input.extend_from_slice(bytes);
         }

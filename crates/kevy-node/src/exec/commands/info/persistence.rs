@@ -6,13 +6,14 @@ use crate::shard::Shard;
 use std::time::Duration;
 
 /// Redis's figures of child processes, which kevy does not have.
-const FORK_FIELDS: &str = "current_cow_size_age rdb_last_cow_size aof_last_cow_size module_fork_in_progress module_fork_last_cow_size";
+const FORK_FIELDS: &str = "current_cow_size_age current_fork_perc current_save_keys_processed current_save_keys_total \
+    rdb_last_cow_size aof_last_cow_size module_fork_in_progress module_fork_last_cow_size";
 
 /// The section.
 pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);
-    fields.extend(log_fields(&reports));
+    fields.extend(log_fields(total, &reports));
     if !reports.is_empty() {
         fields.extend(file_fields(shard));
     }
@@ -55,10 +56,16 @@ fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fiel
             seconds(running(reports, SaveKind::Save)),
         ),
         ("rdb_saves", sum(reports, |r| r.saves)),
+        // Keys that have expired are loaded too, because the log may extend their deadlines.
+        ("rdb_last_load_keys_expired", "0".to_owned()),
+        (
+            "rdb_last_load_keys_loaded",
+            total.sum(|s| s.stats.loaded_keys).to_string(),
+        ),
     ]
 }
 
-fn log_fields(reports: &[SaveReport]) -> Fields {
+fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
     let rewriting = running(reports, SaveKind::Rewrite);
     let took = reports.iter().filter_map(|r| r.last_rewrite_took).max();
     let mut fields = vec![
@@ -76,6 +83,10 @@ fn log_fields(reports: &[SaveReport]) -> Fields {
         ),
         ("aof_rewrites", sum(reports, |r| r.rewrites)),
         (
+            "aof_rewrites_consecutive_failures",
+            total.max(|s| s.stats.failed_rewrites as usize).to_string(),
+        ),
+        (
             "aof_last_write_status",
             status(reports, |r| r.has_write_fault),
         ),
@@ -88,6 +99,16 @@ fn log_fields(reports: &[SaveReport]) -> Fields {
             ),
             ("aof_base_size", sum(reports, |r| r.base_bytes)),
             ("aof_buffer_length", sum(reports, |r| r.held_bytes)),
+            (
+                "aof_pending_rewrite",
+                flag(reports.iter().any(|r| r.is_scheduled)),
+            ),
+            (
+                "aof_pending_bio_fsync",
+                sum(reports, |r| u64::from(r.held_bytes > 0)),
+            ),
+            // Redis counts the writes that it has put off for a running sync. kevy puts off none.
+            ("aof_delayed_fsync", "0".to_owned()),
         ]);
     }
     fields

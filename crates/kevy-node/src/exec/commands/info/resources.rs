@@ -5,7 +5,8 @@ use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
 
 /// Redis's figures of memory that kevy does not have. Its tables grow without a second copy.
-const UNUSED_MEMORY: &str = "allocator_muzzy mem_cluster_links mem_overhead_db_hashtable_rehashing";
+const UNUSED_MEMORY: &str = "allocator_muzzy allocator_rss_bytes rss_overhead_bytes \
+    mem_cluster_links mem_overhead_db_hashtable_rehashing";
 
 /// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
 /// counts.
@@ -75,6 +76,11 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
             "maxmemory_policy",
             shard.env.eviction().policy_name(policy).to_owned(),
         ),
+        // The allocator's pages are not told apart from the rest, so all that is resident and unused counts as its fragmentation.
+        ("allocator_frag_ratio", ratio(resident, used)),
+        ("allocator_frag_bytes", plain(resident.saturating_sub(used))),
+        ("allocator_rss_ratio", ratio(1, 1)),
+        ("rss_overhead_ratio", ratio(1, 1)),
         ("mem_fragmentation_ratio", ratio(resident, used)),
         (
             "mem_fragmentation_bytes",
@@ -117,7 +123,7 @@ fn ratio(one: u64, other: u64) -> String {
     format!("{:.2}", one as f64 / other.max(1) as f64)
 }
 
-/// Of the whole process; there are no child processes.
+/// The figures are the whole process's: there are no child processes, and all shards do the work of Redis's main thread.
 pub(super) fn cpu(shard: &Shard, _: &Total) -> String {
     let usage = shard.env.config().process.usage.map(|usage| usage());
     let usage = usage.unwrap_or_default();
@@ -129,6 +135,8 @@ pub(super) fn cpu(shard: &Shard, _: &Total) -> String {
             ("used_cpu_user", seconds(usage.user_micros)),
             ("used_cpu_sys_children", seconds(0)),
             ("used_cpu_user_children", seconds(0)),
+            ("used_cpu_sys_main_thread", seconds(usage.system_micros)),
+            ("used_cpu_user_main_thread", seconds(usage.user_micros)),
         ],
     )
 }
