@@ -138,23 +138,20 @@ pub fn without_expired_fields(
     args: Args<'_>,
     effects: &mut Effects,
 ) -> Option<RequestBuffer> {
-    let (hash, names) = (hash_at(keyspace, args.get(1)?)?, args.skip(4));
+    let (hash, names) = (hash_at(keyspace, args.get(1)?)?, field_names(args));
     let deadline_of = |name: &[u8]| hash.get(name, i64::MIN)?.deadline;
     let latest = names.iter().filter_map(deadline_of).max()?;
     let expired = now.unix.0.saturating_sub(FIELD_REMOVAL_MS)..now.unix.0.min(latest);
-    let is_kept = |name: &&[u8]| !deadline_of(name).is_some_and(|at| expired.contains(&at));
-    let kept: Vec<&[u8]> = names.iter().filter(is_kept).collect();
-    if kept.len() == names.len() {
+    let is_kept = |name: &[u8]| !deadline_of(name).is_some_and(|at| expired.contains(&at));
+    if names.iter().all(is_kept) {
         return None;
     }
     effects.note_ambiguity();
-    Some(with_fields(args, &kept))
+    with_fields(args, is_kept)
 }
 
-/// An `HPERSIST` with only those of its fields that are still here with a deadline before `arrival`, if there are any.
-///
-/// Some time after its arrival these are the fields that [`without_expired_fields`] has left out wrongly: the primary has not
-/// removed them, so they were alive there.
+/// The request with only those of its fields that are still here with a deadline before `arrival`, if there are any. These are
+/// the fields that [`without_expired_fields`] has left out, and that the primary has not removed since.
 #[doc(hidden)]
 pub fn with_fields_due_by(
     keyspace: &Keyspace,
@@ -162,12 +159,10 @@ pub fn with_fields_due_by(
     args: Args<'_>,
 ) -> Option<RequestBuffer> {
     let hash = hash_at(keyspace, args.get(1)?)?;
-    let is_due = |name: &&[u8]| {
+    with_fields(args, |name| {
         hash.get(name, i64::MIN)
             .is_some_and(|field| field.is_due(arrival.0))
-    };
-    let due: Vec<&[u8]> = args.skip(4).iter().filter(is_due).collect();
-    (!due.is_empty()).then(|| with_fields(args, &due))
+    })
 }
 
 fn hash_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<&'a Hash> {
@@ -177,10 +172,27 @@ fn hash_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<&'a Hash> {
     }
 }
 
-fn with_fields(args: Args<'_>, names: &[&[u8]]) -> RequestBuffer {
-    let count = names.len().to_string();
-    let head = args.iter().take(3).chain([count.as_bytes()]);
-    RequestBuffer::from_slices(head.chain(names.iter().copied()))
+/// The names in `HPERSIST key FIELDS count name..`.
+#[doc(hidden)]
+pub fn field_names(args: Args<'_>) -> Args<'_> {
+    args.skip(4)
+}
+
+/// The request with only some of its [fields](field_names), if any is left. `is_kept` sees each name once, in order.
+#[doc(hidden)]
+pub fn with_fields(
+    args: Args<'_>,
+    mut is_kept: impl FnMut(&[u8]) -> bool,
+) -> Option<RequestBuffer> {
+    let names = field_names(args);
+    let kept: Vec<&[u8]> = names.iter().filter(|name| is_kept(name)).collect();
+    if kept.is_empty() {
+        return None;
+    }
+    let count = kept.len().to_string();
+    let head = args.iter().take(3);
+    let words = head.chain([count.as_bytes()]).chain(kept);
+    Some(RequestBuffer::from_slices(words))
 }
 
 /// Whether a Redis of this version lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added. It propagates the request

@@ -1,102 +1,144 @@
-//! A question to another node, put to the port of its clients: one request, one reply, on shard 0.
+//! A question to another server, put by shard 0 to the port of its clients over a connection of its own.
 
 use super::Replication;
+use super::links::REDIS_LINK;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::encode_request;
 
-/// The most that is read of an answer.
-const MAX_ANSWER_BYTES: usize = 64 * 1024;
+/// The most that is read of a reply.
+const MAX_REPLY_BYTES: usize = 64 * 1024;
 /// Numbers of connections for questions have this bit; those of sinks do not.
 pub(super) const QUESTION: u64 = 1 << 63;
+
+/// What a question is for, and so who gets its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Subject {
+    /// A change of roles asks another node.
+    Change,
+    /// The Redis that this node follows is asked for fields of hashes.
+    Fields,
+}
 
 /// A question under way.
 #[derive(Debug)]
 pub(super) struct Question {
+    subject: Subject,
     number: u64,
-    request: Bytes,
+    requests: Bytes,
     answer: BytesMut,
+    /// The length of the complete replies in `answer`.
+    complete_bytes: usize,
+    missing_replies: usize,
 }
 
 impl Replication {
     /// Asks the node whose clients connect to `address`; what it answers comes to `take_node_answer`.
     pub(super) fn ask_node(&mut self, env: &mut Env, address: &str, request: &[&str]) {
-        self.forget_asked_node();
-        let number = QUESTION | (env.rng().next_u64() >> 1);
         let mut encoded = BytesMut::new();
         encode_request(request.iter().map(|word| word.as_bytes()), &mut encoded);
-        self.question = Some(Question {
-            number,
-            request: encoded.freeze(),
-            answer: BytesMut::new(),
-        });
-        self.ask_to_connect(number, address.into());
+        self.ask(env, Subject::Change, address.into(), encoded.freeze(), 1);
     }
 
-    /// Whether a connection is for the question under way; then its request.
+    /// Sends `count` requests, each of which has a line or a string as its reply. Returns the number of the connection.
+    pub(super) fn ask(
+        &mut self,
+        env: &mut Env,
+        subject: Subject,
+        address: String,
+        requests: Bytes,
+        count: usize,
+    ) -> u64 {
+        self.forget_question(subject);
+        let kind = match subject {
+            Subject::Change => QUESTION,
+            Subject::Fields => QUESTION | REDIS_LINK,
+        };
+        let number = kind | (env.rng().next_u64() % REDIS_LINK);
+        self.questions.push(Question {
+            subject,
+            number,
+            requests,
+            answer: BytesMut::new(),
+            complete_bytes: 0,
+            missing_replies: count,
+        });
+        self.ask_to_connect(number, address);
+        number
+    }
+
+    /// Whether a connection is for a question under way; then its requests.
     pub(super) fn question_of(&self, number: u64) -> Option<Bytes> {
-        let question = self.question.as_ref()?;
-        (question.number == number).then(|| question.request.clone())
+        let question = self.questions.iter().find(|it| it.number == number)?;
+        Some(question.requests.clone())
     }
 
     /// The connection for a question could not be made, or has ended.
     pub(super) fn question_failed(&mut self, env: &Env, number: u64, reason: &str) {
-        if self
-            .question
-            .take_if(|question| question.number == number)
-            .is_some()
-        {
-            self.take_node_answer(env, Err(reason));
-        }
+        self.end_question(env, number, Some(reason));
     }
 
     /// Bytes of the answer came; whether it is complete, so that the connection can go.
     pub(super) fn answer_bytes(&mut self, env: &Env, number: u64, bytes: &[u8]) -> bool {
-        let Some(question) = self
-            .question
-            .as_mut()
-            .filter(|question| question.number == number)
-        else {
+        let Some(question) = self.questions.iter_mut().find(|it| it.number == number) else {
             return true;
         };
         question.answer.extend_from_slice(bytes);
-        if question.answer.len() > MAX_ANSWER_BYTES {
+        while question.missing_replies > 0
+            && let Some(length) = reply_length(&question.answer[question.complete_bytes..])
+        {
+            question.complete_bytes += length;
+            question.missing_replies -= 1;
+        }
+        if question.missing_replies == 0 {
+            self.end_question(env, number, None);
+        } else if question.answer.len() - question.complete_bytes > MAX_REPLY_BYTES {
             self.question_failed(env, number, "its answer is too long");
-            return true;
-        }
-        if !is_complete(&question.answer) {
+        } else {
             return false;
-        }
-        if let Some(question) = self.question.take() {
-            self.take_node_answer(env, Ok(&question.answer));
         }
         true
     }
 
-    /// Nobody waits for an answer any more.
+    fn end_question(&mut self, env: &Env, number: u64, failure: Option<&str>) {
+        let Some(at) = self.questions.iter().position(|it| it.number == number) else {
+            return;
+        };
+        let question = self.questions.swap_remove(at);
+        let answer = failure.map_or(Ok(&question.answer[..]), Err);
+        match question.subject {
+            Subject::Change => self.take_node_answer(env, answer),
+            Subject::Fields => self.take_field_answer(answer),
+        }
+    }
+
+    /// Nobody waits for a node's answer any more.
     pub(super) fn forget_asked_node(&mut self) {
-        self.question = None;
+        self.forget_question(Subject::Change);
+    }
+
+    fn forget_question(&mut self, subject: Subject) {
+        self.questions.retain(|it| it.subject != subject);
     }
 }
 
-/// Whether a reply, a line or a string, is all there.
-fn is_complete(reply: &[u8]) -> bool {
-    let Some(end) = reply.windows(2).position(|two| two == b"\r\n") else {
-        return false;
-    };
-    match reply.split_first() {
+/// The length of the first reply, a line or a string, if it is all there.
+fn reply_length(replies: &[u8]) -> Option<usize> {
+    let end = replies.windows(2).position(|two| two == b"\r\n")?;
+    let body = match replies.split_first() {
         Some((b'$' | b'=', rest)) => {
             let length = std::str::from_utf8(&rest[..end - 1]).ok();
             let length = length.and_then(|length| length.parse::<usize>().ok());
-            length.is_none_or(|length| reply.len() >= end + 2 + length.saturating_add(2))
+            length.map_or(0, |length| length.saturating_add(2))
         }
-        Some(_) | None => true,
-    }
+        Some(_) | None => 0,
+    };
+    Some(body.saturating_add(end + 2)).filter(|length| *length <= replies.len())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_complete;
+    use super::reply_length;
 
     #[test]
     fn a_reply_is_complete_with_its_last_byte() {
@@ -107,9 +149,14 @@ mod tests {
             b"=0\r\n\r\n",
         ] {
             for length in 0..reply.len() {
-                assert!(!is_complete(&reply[..length]), "{length} of {reply:?}");
+                assert_eq!(
+                    reply_length(&reply[..length]),
+                    None,
+                    "{length} of {reply:?}"
+                );
             }
-            assert!(is_complete(reply));
+            assert_eq!(reply_length(reply), Some(reply.len()));
+            assert_eq!(reply_length(&reply.repeat(2)), Some(reply.len()));
         }
     }
 }

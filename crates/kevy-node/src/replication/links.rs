@@ -76,14 +76,14 @@ impl Links {
     }
 }
 
-/// The number of a connection to a Redis has this bit and none above it.
-const REDIS_LINK: u64 = 1 << 56;
+/// The number of a connection to a Redis has this bit, and above it at most that of a question.
+pub(super) const REDIS_LINK: u64 = 1 << 56;
 
 /// Whether the connection with this number must wait for a slow name lookup in place of trying the name's last address. The name may
 /// be gone, and a Redis has no id by which a stranger at that address would be recognized.
 #[doc(hidden)]
 pub fn needs_fresh_address(number: u64) -> bool {
-    number >> 56 == 1
+    (number & !QUESTION) >> 56 == 1
 }
 
 impl Link {
@@ -307,7 +307,7 @@ impl Replication {
         };
         link.output.advance(count);
         link.awaits_writable = !link.output.is_empty();
-        metrics.stats().replicated_output_bytes += count as u64;
+        metrics.stats().count_replication_write(count);
     }
 
     /// Takes a connection of replication out of the list of those with output; whether it has some.
@@ -389,6 +389,13 @@ impl Replication {
             |_: &Slot, link: &mut Link| matches!(link.end, End::Probe(number) if is_meant(number));
         for (slot, _) in self.links.by_slot.extract_if(.., closes) {
             env.sockets().close(slot);
+        }
+    }
+
+    /// Closes the connection of a question that nobody waits for.
+    pub(super) fn close_question(&mut self, env: &mut Env, number: u64) {
+        if let Some(slot) = self.slot_of(End::Question(number)) {
+            self.link_closed(env, slot);
         }
     }
 

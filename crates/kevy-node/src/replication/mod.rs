@@ -50,7 +50,7 @@ pub(crate) use links::Side;
 #[doc(hidden)]
 pub use links::needs_fresh_address;
 pub use node::{NodeMessage, ShardMessage};
-pub(crate) use redis::{RedisReport, RedisStep};
+pub(crate) use redis::{FieldName, RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
 pub use requests::RoleWish;
@@ -157,8 +157,8 @@ pub(crate) struct Replication {
     hands_over_to: Option<Target>,
     /// No more is taken from the primary; what was taken is being applied.
     is_stopping: bool,
-    /// What another node is asked.
-    question: Option<Question>,
+    /// What other servers are asked: at most one question on each subject.
+    questions: Vec<Question>,
     /// Something was logged for the stream in this turn.
     has_marked: bool,
     /// What is published, between a primary and its replicas.
@@ -289,7 +289,7 @@ impl Replication {
             hold: None,
             hands_over_to: None,
             is_stopping: false,
-            question: None,
+            questions: Vec::new(),
         }
     }
 
@@ -431,6 +431,7 @@ impl Replication {
             self.source.deadline(),
             self.sink().and_then(Sink::deadline),
             self.psync().and_then(Psync::deadline),
+            self.field_lookup_deadline(),
             self.has_snapshot_to_spool().then_some(env.now().monotonic),
         ])
     }

@@ -6,7 +6,10 @@
 //!
 //! An elected primary stays one: what it applies are its writes, which its group replicates. It only refuses those of clients.
 
+mod fields;
 mod work;
+
+pub(crate) use fields::FieldName;
 
 use super::change::{Next, Step};
 use super::config::{backlog_bytes, new_sink};
@@ -76,6 +79,7 @@ pub(super) struct Redis {
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
     /// The shard has put off a part of a request. A cut-over waits for it.
     has_deferred_work: bool,
+    field_lookup: Option<fields::Lookup>,
     /// How far an elected primary is with its last snapshot.
     load: Load,
     /// The node has started only to lead again.
@@ -116,6 +120,7 @@ impl Redis {
             ambiguous_commands: 0,
             unlogged: VecDeque::new(),
             has_deferred_work: false,
+            field_lookup: None,
             load: Load::Whole,
             is_cut_over: false,
         }

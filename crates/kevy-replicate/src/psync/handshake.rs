@@ -27,6 +27,18 @@ pub struct Login<'a> {
     pub port: u16,
 }
 
+impl Login<'_> {
+    /// The `AUTH` request, if there is a password.
+    #[doc(hidden)]
+    pub fn auth_request(&self) -> Option<Bytes> {
+        match (self.user, self.password) {
+            (_, []) => None,
+            ([], password) => Some(request(&[b"AUTH", password])),
+            (user, password) => Some(request(&[b"AUTH", user, password])),
+        }
+    }
+}
+
 /// What kind of server has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity {
@@ -88,11 +100,7 @@ impl Greeting {
         if !is_identified {
             steps.push_back((Step::Identify, request(&IDENTIFY.map(str::as_bytes))));
         }
-        match (login.user, login.password) {
-            (_, []) => {}
-            ([], password) => steps.push_back((Step::Auth, request(&[b"AUTH", password]))),
-            (user, password) => steps.push_back((Step::Auth, request(&[b"AUTH", user, password]))),
-        }
+        steps.extend(login.auth_request().map(|request| (Step::Auth, request)));
         let port = login.port.to_string();
         let offers: [&[&[u8]]; 3] = [
             &[b"REPLCONF", b"listening-port", port.as_bytes()],

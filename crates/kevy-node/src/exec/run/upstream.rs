@@ -1,6 +1,8 @@
 //! Applies what a Redis or a Valkey that this node follows has sent. Shard 0 does it, in units over all stores, so that readers
 //! and a restart find a state that the primary had.
 
+mod late_fields;
+
 use crate::base::Mutation;
 use crate::clients::{Asker, Selection};
 use crate::exec::parse::command_table::{Found, Handler};
@@ -18,14 +20,12 @@ use kevy_engine::redis_aof::newer;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
-use kevy_proto::time::{Now, UnixMillis};
+use kevy_proto::time::Now;
 use kevy_replicate::psync::Work;
-use std::collections::VecDeque;
+use late_fields::LateFields;
 
 /// After how many bytes a turn applies no more, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
-/// How many bytes of shortened `HPERSIST` requests wait for their second look. Further requests are applied whole.
-const SHORTENED_BYTES: usize = 16 * 1024 * 1024;
 /// Commands that change nothing that kevy has.
 const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
@@ -39,9 +39,7 @@ pub(in crate::exec) struct Applier {
     snapshot: Option<Box<Snapshot>>,
     /// See [`newer::limits_entries_read`].
     limits_entries_read: bool,
-    /// The `HPERSIST` requests of which fields were left out, the oldest first: their arrival, their database, and the whole request.
-    shortened: VecDeque<(UnixMillis, u32, RequestBuffer)>,
-    shortened_bytes: usize,
+    late_fields: LateFields,
 }
 
 #[derive(Debug)]
@@ -63,8 +61,8 @@ enum Action {
 impl Shard {
     /// Whether there is something to apply, and the logs take it. Otherwise the link is not read, and the primary holds it.
     pub(crate) fn has_work_from_redis(&self) -> bool {
-        let has_due_persist = self.has_due_persist();
-        let has_work = |of: &Replication| of.has_redis_work(has_due_persist);
+        let has_due_fields = self.has_due_late_fields();
+        let has_work = |of: &Replication| of.has_redis_work(has_due_fields);
         let is_able = |it: &crate::store::Admission| !it.is_congested && !it.has_log_fault;
         self.replication.as_deref().is_some_and(has_work)
             && is_able(self.stores.published_admission())
@@ -87,7 +85,7 @@ impl Shard {
             let mut commits = Dependencies::default();
             self.end_unit(&mut commits);
             if let Some(replication) = &mut self.replication {
-                replication.end_redis_unit(commits, !self.exec.upstream.shortened.is_empty());
+                replication.end_redis_unit(commits, !self.exec.upstream.late_fields.is_empty());
             }
             self.exec.upstream.is_at_work = false;
         }
@@ -101,7 +99,7 @@ impl Shard {
     }
 
     fn apply_share(&mut self) {
-        let mut spent_bytes = self.complete_persists();
+        let mut spent_bytes = self.settle_late_fields();
         while spent_bytes < self.env.large_value_bytes().unwrap_or(BYTES_PER_TURN)
             && let Some(replication) = &mut self.replication
             && let Some(work) = replication.poll_redis_work(&self.env)
@@ -124,40 +122,6 @@ impl Shard {
         }
     }
 
-    /// Whether the fields that were left out of the oldest `HPERSIST` are to be persisted: the primary has had the time to remove them,
-    /// or its stream has ended for a cut-over.
-    fn has_due_persist(&self) -> bool {
-        let replication = self.replication.as_deref();
-        self.exec
-            .upstream
-            .shortened
-            .front()
-            .is_some_and(|(arrival, ..)| {
-                self.env.now().unix.0 - arrival.0 > newer::FIELD_REMOVAL_MS
-                    || replication.is_some_and(Replication::has_drained_redis_stream)
-            })
-    }
-
-    /// Persists the fields that were taken for expired, and that the primary has not removed since. Returns the bytes of the requests.
-    fn complete_persists(&mut self) -> usize {
-        let (selected, mut spent_bytes) = (self.exec.upstream.database, 0);
-        while spent_bytes < BYTES_PER_TURN
-            && self.has_due_persist()
-            && let Some((arrival, database, request)) = self.exec.upstream.shortened.pop_front()
-        {
-            self.exec.upstream.shortened_bytes -= request.len_bytes();
-            spent_bytes += request.len_bytes();
-            self.exec.upstream.database = database;
-            let keyspace = self.keyspace_of(request.args().at(1));
-            if let Some(rest) = newer::with_fields_due_by(keyspace, arrival, request.args()) {
-                let applied = self.apply_requests(&[rest]);
-                debug_assert_eq!(applied, Ok(()), "the key holds a hash");
-            }
-        }
-        self.exec.upstream.database = selected;
-        spent_bytes
-    }
-
     /// The keyspace that holds `key`, with the stream's database selected.
     fn keyspace_of(&mut self, key: &[u8]) -> &Keyspace {
         let store = self.stores.get(self.env.map().owner_of_key(key));
@@ -167,10 +131,7 @@ impl Shard {
     fn begin_loading_snapshot(&mut self) -> Result<(), String> {
         let limits = self.stores.own().keyspace.encoding_limits();
         self.exec.upstream.database = 0;
-        (
-            self.exec.upstream.shortened,
-            self.exec.upstream.shortened_bytes,
-        ) = (VecDeque::new(), 0);
+        self.exec.upstream.late_fields = LateFields::default();
         self.exec.upstream.snapshot = Some(Box::new(Snapshot {
             reader: FileReader::new(limits),
             database: 0,
@@ -204,6 +165,10 @@ impl Shard {
         let is_whole = chunk.is_none();
         if is_whole {
             reader.end().map_err(unreadable)?;
+            for id in self.env.all_shards() {
+                let store = self.stores.get(id);
+                store.synced_keys = Some(store.keyspace.len());
+            }
         }
         if let Some(replication) = &mut self.replication {
             replication.note_loaded_keys(&mut self.env, *keys, is_whole);
@@ -360,20 +325,6 @@ impl Shard {
         newer::with_entries_read_limited(self.keyspace_of(key), args)
     }
 
-    /// An `HPERSIST` without the fields that had probably expired at the primary. Those get a second look later.
-    fn shorten_persist(&mut self, args: Args<'_>) -> Option<RequestBuffer> {
-        if self.exec.upstream.shortened_bytes >= SHORTENED_BYTES {
-            return None;
-        }
-        let shortened = self.edit_key(args, newer::without_expired_fields)?;
-        let (applier, whole) = (&mut self.exec.upstream, RequestBuffer::from_args(args));
-        applier.shortened_bytes += whole.len_bytes();
-        applier
-            .shortened
-            .push_back((self.env.now().unix, applier.database, whole));
-        Some(shortened)
-    }
-
     /// Changes the key at argument 1 without a command.
     fn edit_key<R>(
         &mut self,
@@ -397,13 +348,12 @@ impl Shard {
         let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
             return Err("wrong number of arguments".into());
         };
+        self.keep_late_fields_that_move(command.name, args);
         self.metrics.set_current_command(found.index);
         self.metrics.stats().count_call(found.index);
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
-        let shortened = (command.name == "hpersist")
-            .then(|| self.shorten_persist(args))
-            .flatten();
+        let shortened = self.without_late_fields(command.name, args);
         let applied = shortened.as_ref().map_or(args, RequestBuffer::args);
         self.run_command(command, applied, RespVersion::V2, &mut reply);
         if self.stores.effects().take_ambiguity()

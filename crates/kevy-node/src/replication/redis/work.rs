@@ -21,6 +21,7 @@ impl Replication {
     /// Does what the link wants done, but for applying.
     pub(crate) fn drive_redis(&mut self, cx: &mut Context<'_>) {
         let now = cx.env.now().monotonic;
+        self.end_late_field_lookup(cx.env);
         let Some(redis) = &mut self.redis else {
             return;
         };

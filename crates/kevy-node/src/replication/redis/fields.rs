@@ -1,0 +1,147 @@
+//! Asks the Redis that this node follows whether fields of hashes exist, where its stream does not tell.
+
+use crate::base::Env;
+use crate::replication::Replication;
+use crate::replication::asking::Subject;
+use crate::replication::spool::quoted;
+use bytes::BytesMut;
+use kevy_proto::resp::encode_request;
+use kevy_proto::time::Instant;
+use kevy_replicate::psync::Login;
+use std::time::Duration;
+
+/// How long the Redis has for its answer. A cut-over waits that long at most.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A field of a hash.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FieldName<'a> {
+    pub(crate) database: u32,
+    pub(crate) key: &'a [u8],
+    pub(crate) name: &'a [u8],
+}
+
+/// A question about fields. At most one is under way.
+#[derive(Debug)]
+pub(super) enum Lookup {
+    Asked {
+        connection: u64,
+        until: Instant,
+    },
+    /// For each field, whether the Redis has it.
+    Answered(Vec<bool>),
+    Failed,
+}
+
+impl Replication {
+    /// Asks for these fields. [`Self::take_field_lookup`] has the answer.
+    pub(crate) fn look_fields_up<'a>(
+        &mut self,
+        env: &mut Env,
+        fields: impl Iterator<Item = FieldName<'a>>,
+    ) {
+        let Some(address) = self.redis_upstream().map(ToString::to_string) else {
+            return;
+        };
+        let credentials = env.startup().credentials.clone();
+        let login = Login {
+            user: credentials.user(),
+            password: credentials.password(),
+            port: env.settings().server.port,
+        };
+        let mut requests = BytesMut::from(&login.auth_request().unwrap_or_default()[..]);
+        let (mut count, mut selected) = (usize::from(!requests.is_empty()), 0);
+        for field in fields {
+            if field.database != selected {
+                selected = field.database;
+                encode_request([b"SELECT", selected.to_string().as_bytes()], &mut requests);
+                count += 1;
+            }
+            encode_request([b"HEXISTS", field.key, field.name], &mut requests);
+            count += 1;
+        }
+        let connection = self.ask(env, Subject::Fields, address, requests.freeze(), count);
+        if let Some(redis) = &mut self.redis {
+            let until = env.now().monotonic + ANSWER_TIMEOUT;
+            redis.field_lookup = Some(Lookup::Asked { connection, until });
+        }
+    }
+
+    /// Whether the answer is still awaited.
+    pub(crate) fn is_looking_fields_up(&self) -> bool {
+        self.field_lookup_deadline().is_some()
+    }
+
+    /// For each field that was asked for, whether the Redis has it. `None` if it has not told.
+    pub(crate) fn take_field_lookup(&mut self) -> Option<Vec<bool>> {
+        match self.redis.as_mut()?.field_lookup.take()? {
+            Lookup::Answered(fields) => Some(fields),
+            Lookup::Asked { .. } | Lookup::Failed => None,
+        }
+    }
+
+    pub(in crate::replication) fn field_lookup_deadline(&self) -> Option<Instant> {
+        match self.redis.as_ref()?.field_lookup.as_ref()? {
+            Lookup::Asked { until, .. } => Some(*until),
+            Lookup::Answered(_) | Lookup::Failed => None,
+        }
+    }
+
+    pub(super) fn end_late_field_lookup(&mut self, env: &mut Env) {
+        let lookup = self.redis.as_ref().and_then(|it| it.field_lookup.as_ref());
+        if let Some(&Lookup::Asked { connection, until }) = lookup
+            && until <= env.now().monotonic
+        {
+            self.question_failed(env, connection, "it does not answer");
+            self.close_question(env, connection);
+        }
+    }
+
+    pub(in crate::replication) fn take_field_answer(&mut self, answer: Result<&[u8], &str>) {
+        let Some(redis) = &mut self.redis else {
+            return;
+        };
+        redis.field_lookup = Some(match answer.map_err(str::to_owned).and_then(existence) {
+            Ok(fields) => Lookup::Answered(fields),
+            Err(reason) => {
+                tracing::warn!(
+                    "Cannot ask {} whether some fields of hashes had expired before an HPERSIST, so they are kept: {reason}. Check with kevy compare",
+                    redis.upstream
+                );
+                Lookup::Failed
+            }
+        });
+    }
+}
+
+/// Reads the replies to `HEXISTS`, between those to `AUTH` and `SELECT`.
+fn existence(replies: &[u8]) -> Result<Vec<bool>, String> {
+    let mut fields = Vec::new();
+    for line in replies.split_inclusive(|byte| *byte == b'\n') {
+        match line.trim_ascii_end() {
+            b"+OK" => {}
+            b":1" => fields.push(true),
+            b":0" => fields.push(false),
+            other if other.starts_with(b"-WRONGTYPE") => fields.push(false),
+            other => {
+                // The rest of an error is not quoted, because it may repeat the password.
+                let code = other.split(|byte| *byte == b' ').next().unwrap_or_default();
+                return Err(format!("it answers {}", quoted(code)));
+            }
+        }
+    }
+    Ok(fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::existence;
+
+    #[test]
+    fn one_refused_request_voids_the_whole_answer() {
+        let answer = b"+OK\r\n:1\r\n+OK\r\n:0\r\n-WRONGTYPE no hash\r\n";
+        assert_eq!(existence(answer), Ok(vec![true, false, false]));
+        let refused = existence(b"-NOPERM sesame\r\n:0\r\n");
+        assert_eq!(refused, Err("it answers -NOPERM".into()));
+    }
+}
