@@ -192,7 +192,9 @@ impl Policy {
             // The verdict holds for the load of this moment. A later, longer window may already contain another.
             self.spreading.note_rate(now, whole.commands_per_second);
         }
-        if let Some(saturated) = self.saturated_window()
+        if self.active < self.limit
+            && now >= self.spreading.until
+            && let Some(saturated) = self.saturated_window()
             && self.spread(&saturated, now)
         {
             return self.transfers(&saturated, now);
@@ -243,18 +245,15 @@ impl Policy {
     /// The longest window up to now that began saturated and is so on average. Idle time from before the load must not count as a
     /// free core.
     fn saturated_window(&self) -> Option<Window> {
-        let windows: Vec<_> = (0..self.samples.len())
-            .filter_map(|first| self.window_from(first))
-            .collect();
-        let saturated = (windows.into_iter().rev()).take_while(|of| of.client_load >= SATURATED);
+        let windows = (0..self.samples.len())
+            .rev()
+            .filter_map(|first| self.window_from(first));
+        let saturated = windows.take_while(|of| of.client_load >= SATURATED);
         saturated.last().filter(|of| of.length >= SHORT_WINDOW)
     }
 
     /// Makes more shards active if cores are free, at most twice as many.
     fn spread(&mut self, saturated: &Window, now: Duration) -> bool {
-        if self.active == self.limit || now < self.spreading.until {
-            return false;
-        }
         let cores = saturated.available_cores - IDLE_RESOLUTION.div_duration_f64(saturated.length);
         let count = shards_on(cores, SPARE_TO_SPREAD).min(self.limit.min(2 * self.active));
         if count <= self.active {
