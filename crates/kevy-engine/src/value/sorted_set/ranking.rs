@@ -19,6 +19,8 @@ use core::ops::Range;
 
 /// The most elements of a leaf, which then just fills an allocation of 768 bytes.
 const LEAF_ELEMENTS: usize = 63;
+/// A full leaf moves elements to a neighbour with this much room instead of splitting. Splits alone leave leaves half empty.
+const NEIGHBOUR_ROOM: usize = 4;
 /// The most children of an inner node.
 const CHILDREN: usize = 32;
 
@@ -314,7 +316,10 @@ impl Node {
                 Some(Self::Leaf(right))
             }
             Self::Inner(inner) => {
-                let at = inner.child_of(order);
+                let mut at = inner.child_of(order);
+                if inner.relieve_full_leaf(at) {
+                    at = inner.child_of(order);
+                }
                 let right = inner.children[at].node.insert(element, order, leaves);
                 inner.children[at].refresh();
                 let right = inner.insert(at + 1, Child::new(right?)?)?;
@@ -402,6 +407,30 @@ impl Inner {
         self.children
             .partition_point(|child| order(child.first()) != Ordering::Greater)
             .saturating_sub(1)
+    }
+
+    /// Evens out the child at `at` with a neighbour that has room, if it is a full leaf. Returns whether it has.
+    #[inline]
+    fn relieve_full_leaf(&mut self, at: usize) -> bool {
+        let child = &self.children[at];
+        if child.count as usize != LEAF_ELEMENTS || matches!(child.node, Node::Inner(_)) {
+            return false;
+        }
+        let has_room = |other: &usize| {
+            let neighbour = self.children.get(*other);
+            neighbour.is_some_and(|it| it.count as usize + NEIGHBOUR_ROOM <= LEAF_ELEMENTS)
+        };
+        let Some(other) = [at + 1, at.wrapping_sub(1)].into_iter().find(has_room) else {
+            return false;
+        };
+        let pair = &mut self.children[at.min(other)..=at.max(other)];
+        if let [left, right] = pair
+            && let (Node::Leaf(left), Node::Leaf(right)) = (&mut left.node, &mut right.node)
+        {
+            left.even_out(right);
+        }
+        pair.iter_mut().for_each(Child::refresh);
+        true
     }
 
     fn insert(&mut self, at: usize, child: Child) -> Option<Self> {
@@ -531,6 +560,24 @@ mod tests {
         assert_eq!(ranking.position(&|e| e.id < 70_001), 70_001);
         assert_eq!(ranking.at(70_001), Some(element(70_001)));
         assert_eq!(ranking.at(100_000), None);
+    }
+
+    #[test]
+    fn elements_in_other_orders_fill_three_quarters_of_their_leaves() {
+        const COUNT: u32 = 5000;
+        for step in [7919, 1237, COUNT - 1] {
+            let mut ranking = Ranking::new();
+            for number in (0..COUNT).map(|at| at * step % COUNT) {
+                ranking.insert(element(number), &order_of(number));
+            }
+            check_all(&ranking);
+            assert!(numbers(&ranking, COUNT as usize).into_iter().eq(0..COUNT));
+            let room = ranking.leaves * LEAF_ELEMENTS;
+            assert!(
+                3 * room <= 4 * COUNT as usize,
+                "{room} with the step {step}"
+            );
+        }
     }
 
     #[test]

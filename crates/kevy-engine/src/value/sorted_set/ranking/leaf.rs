@@ -79,6 +79,23 @@ impl Leaf {
         self.append_parts(&other.scores[..other.len], &other.ids[..other.len]);
     }
 
+    /// Moves elements between this leaf and its right neighbour until each has half of them.
+    pub(super) fn even_out(&mut self, right: &mut Self) {
+        let half = usize::midpoint(self.len, right.len);
+        if self.len < half {
+            let count = half - self.len;
+            self.append_parts(&right.scores[..count], &right.ids[..count]);
+            right.remove(0..count);
+        } else {
+            let count = self.len - half;
+            right.scores.copy_within(..right.len, count);
+            right.ids.copy_within(..right.len, count);
+            right.scores[..count].copy_from_slice(&self.scores[half..self.len]);
+            right.ids[..count].copy_from_slice(&self.ids[half..self.len]);
+            (self.len, right.len) = (half, right.len + count);
+        }
+    }
+
     fn append_parts(&mut self, scores: &[f64], ids: &[u32]) {
         let end = self.len + scores.len();
         self.scores[self.len..end].copy_from_slice(scores);
