@@ -38,6 +38,7 @@ fn a_sync_under_load_and_a_cut_link_lose_nothing() {
     await_redis(kevy.port());
     assert_equal(kevy.port(), redis.port());
     assert_eq!(kevy.info("sync_full"), "1");
+    assert!(kevy.count("total_net_repl_output_bytes") > 10_000);
 }
 
 #[test]

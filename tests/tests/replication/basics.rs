@@ -27,6 +27,10 @@ fn a_replica_gets_what_was_there_and_what_comes() {
         await_same(&primary, &replica);
         let has_snapshots = primary.count("sync_full") > 0;
         assert_eq!(has_snapshots, config == SHORT, "{shards} shards");
+        assert_eq!(
+            replica.count("rdb_last_load_keys_loaded") > 0,
+            has_snapshots
+        );
         fill(&mut client, "after:", 40);
         for line in [
             "XACK before:300:stream g 2-1",

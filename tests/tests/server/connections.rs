@@ -87,6 +87,14 @@ fn a_unix_socket_serves() {
         assert_eq!(connection.run("MSET a 1 b 2 c 3"), Reply::ok());
     }
     assert_eq!(server.connect().run("GET c"), Reply::bulk("3"));
+    let listener = format!("listener1:name=unix,bind={}\r\n", path.display());
+    assert!(
+        server
+            .connect()
+            .run("INFO server")
+            .text()
+            .contains(&listener)
+    );
     let (status, _data) = server.stop(Signal::TERM);
     assert_eq!(status.code(), Some(0));
     assert!(!path.exists(), "the socket file is left behind");

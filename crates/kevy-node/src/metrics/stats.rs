@@ -113,7 +113,7 @@ pub struct Stats {
     pub query_buffer_limit_disconnections: u64,
     /// Connections closed for replies above their limit.
     pub output_buffer_limit_disconnections: u64,
-    /// Bytes received from clients.
+    /// Bytes received from clients and over replication links.
     pub input_bytes: u64,
     /// Bytes sent to clients.
     pub output_bytes: u64,
@@ -279,6 +279,18 @@ impl Stats {
     pub(crate) fn count_write(&mut self, bytes: usize) {
         self.output_bytes += bytes as u64;
         self.writes += 1;
+    }
+
+    /// Counts bytes that have come over a replication link. As in Redis, the total includes them.
+    pub(crate) fn count_replication_read(&mut self, bytes: usize) {
+        self.input_bytes += bytes as u64;
+        self.replicated_input_bytes += bytes as u64;
+    }
+
+    /// Counts bytes that were sent over a replication link. As in Redis, the total includes them.
+    pub(crate) fn count_replication_write(&mut self, bytes: usize) {
+        self.output_bytes += bytes as u64;
+        self.replicated_output_bytes += bytes as u64;
     }
 
     /// Counts an error reply.

@@ -138,6 +138,7 @@ impl Replication {
         let store = cx.stores.own();
         store.prepare_for_flush(cx.env.now());
         std::mem::swap(&mut store.keyspace, &mut received.keyspace);
+        store.synced_keys = Some(store.keyspace.len());
         // What waited because the log could not be written, or for locks, is of the old keys.
         self.pending.clear();
         let old = std::mem::replace(&mut received.keyspace, Keyspace::new(0));

@@ -161,7 +161,7 @@ impl Shard {
             }
             Owner::Replication if self.lifecycle.is_closing_log => {}
             Owner::Replication => {
-                self.metrics.stats().replicated_input_bytes += bytes.len() as u64;
+                self.metrics.stats().count_replication_read(bytes.len());
                 self.with_replication(|replication, cx| {
                     replication.link_bytes(cx.env, slot, bytes);
                 });
@@ -237,6 +237,9 @@ impl Shard {
         let Some(session) = self.clients.session_mut(slot) else {
             return;
         };
+        if session.sync.is_sending || session.sync.is_replica {
+            self.metrics.stats().replicated_output_bytes += count as u64;
+        }
         session.replies.consume(count);
         session.awaits_writable = !session.replies.sendable().is_empty();
         if session.is_drained() {

@@ -36,6 +36,8 @@ pub(crate) struct Store {
     pub(crate) waiters: Waiters,
     /// The process has stopped in the middle of a script that wrote here.
     pub(crate) is_abandoned: bool,
+    /// How many keys the last full sync has brought, if there was one.
+    pub(crate) synced_keys: Option<usize>,
     /// Changes since the start of the process.
     changes: u64,
     /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
@@ -62,6 +64,7 @@ impl Store {
             tracking: TrackingTable::default(),
             waiters: Waiters::new(ordered_slots),
             is_abandoned: false,
+            synced_keys: None,
             changes: 0,
             is_limited: false,
             reported_bytes: 0,

@@ -228,24 +228,32 @@ fn server(shard: &Shard, total: &Total) -> String {
             ("executable", process.executable.clone()),
             ("config_file", process.config_file.clone()),
             ("io_threads_active", "0".to_owned()),
-            ("listener0", tcp_listener(shard)),
             ("shards", shard.shards().to_string()),
             (
                 "accepting_shards",
                 shard.env.settings().accepting_shards().to_string(),
             ),
         ],
-    )
+    ) + &listeners(shard)
 }
 
-fn tcp_listener(shard: &Shard) -> String {
+/// Redis numbers the kinds of listeners, and leaves out those that are not in use.
+fn listeners(shard: &Shard) -> String {
     let server = &shard.env.settings().server;
-    let addresses = server.bind.iter().map(|address| format!("bind={address},"));
-    format!(
-        "name=tcp,{}port={}",
-        addresses.collect::<String>(),
-        server.port
-    )
+    let mut fields = Vec::new();
+    if server.port != 0 {
+        let addresses = server.bind.iter().map(|address| format!("bind={address},"));
+        let addresses = addresses.collect::<String>();
+        fields.push((
+            "listener0",
+            format!("name=tcp,{addresses}port={}", server.port),
+        ));
+    }
+    if let Some(path) = &server.unixsocket {
+        let path = path.replace(['\r', '\n'], " ");
+        fields.push(("listener1", format!("name=unix,bind={path}")));
+    }
+    lines(&fields)
 }
 
 fn clients(shard: &Shard, total: &Total) -> String {
