@@ -31,6 +31,8 @@ const TRIAL: Duration = Duration::from_millis(150);
 const TOLERATED_RATE: f64 = 0.9;
 /// After this time it shows whether undoing an increase has brought the throughput back.
 const RETRIAL: Duration = Duration::from_millis(75);
+/// An increase that was slower although it kept all shards busy is tried once more after this time.
+const SECOND_TRIAL_DELAY: Duration = Duration::from_millis(100);
 /// The window by which shards are given up.
 const LONG_WINDOW: Duration = Duration::from_millis(250);
 /// Connections are transferred from a saturated shard to one whose load is lower by this much.
@@ -283,14 +285,20 @@ impl Policy {
         // A load that has ended says nothing about the increase.
         let is_slower = window.commands_per_second < before * TOLERATED_RATE
             && window.loads.iter().sum::<f64>() >= WATCHED;
-        if is_slower {
+        if !is_slower {
+            return false;
+        }
+        if window.client_load >= RELAXED && self.spreading.last.is_zero() {
+            // More busy shards are rarely slower. It is likelier that the commands have become dearer, as they do while data grows.
+            self.spreading.note_doubt(now);
+        } else {
             self.spreading.note_mistake(now);
-            self.change_to(from, Reason::NoGain, now, None);
-            // Going back to more shards would be no mistake of gathering.
-            self.change = None;
             self.undone_rate = Some(window.commands_per_second);
         }
-        is_slower
+        self.change_to(from, Reason::NoGain, now, None);
+        // Going back to more shards would be no mistake of gathering.
+        self.change = None;
+        true
     }
 
     /// Gives up the shards that the work does not need, or that other programs leave no core for.
@@ -368,6 +376,11 @@ impl Backoff {
     fn note_mistake(&mut self, now: Duration) {
         self.last = (self.last * 4).clamp(BACKOFF.0, BACKOFF.1);
         (self.until, self.rate) = (now + self.last, None);
+    }
+
+    /// Waits only briefly, and leaves the first full backoff to the next mistake.
+    fn note_doubt(&mut self, now: Duration) {
+        (self.last, self.until) = (SECOND_TRIAL_DELAY, now + SECOND_TRIAL_DELAY);
     }
 
     /// Forgets the mistakes once the load is another.

@@ -172,15 +172,29 @@ fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
 
 #[test]
 fn an_increase_that_only_seemed_slower_is_made_again_at_once() {
-    let dearer = Workload {
-        dearer: (3 * STEP, Duration::MAX),
+    for demand in [1.2, 3.0] {
+        let dearer = Workload {
+            dearer: (3 * STEP, Duration::MAX),
+            ..steady(demand, 0.2)
+        };
+        let changes = Machine::new(2).run(dearer, 10);
+        assert!(
+            matches!(changes[..], [(60, 2), (_, 1), (..=400, 2)]),
+            "{changes:?}"
+        );
+    }
+}
+
+#[test]
+fn a_slower_increase_that_keeps_all_shards_busy_is_tried_twice_before_the_backoff() {
+    let contended = Workload {
+        efficiency: 0.35,
         ..steady(3.0, 0.2)
     };
-    let changes = Machine::new(2).run(dearer, 10);
-    assert!(
-        matches!(changes[..], [(60, 2), (_, 1), (..=400, 2)]),
-        "{changes:?}"
-    );
+    let changes = Machine::new(2).run(contended, 10);
+    let tries = changes.iter().filter(|(_, active)| *active == 2);
+    let tenths: Vec<_> = tries.map(|(millis, _)| millis / 100).collect();
+    assert_eq!(tenths, [0, 3, 15, 57]);
 }
 
 #[test]
