@@ -10,7 +10,7 @@ use kevy_proto::time::Instant;
 use kevy_replicate::psync::Login;
 use std::time::Duration;
 
-/// How long the Redis has for its answer. A cut-over waits that long at most.
+/// How long the Redis has for an answer. A cut-over waits for it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A field of a hash.
