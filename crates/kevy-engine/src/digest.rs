@@ -8,7 +8,7 @@
 //!
 //! When a consumer last asked for something is left out: neither the log nor a replica is told.
 
-use crate::keyspace::{Entry, HIDDEN, Value};
+use crate::keyspace::{Entry, HIDDEN, ValueRef};
 use crate::value::stream::{Group, StreamId};
 use crate::value::string::BLOCK_BYTES;
 use crate::value::{Hash, List, Set, SortedSet, Stream};
@@ -53,13 +53,13 @@ impl Digest {
         }
         let value = match entry {
             Entry::String(blob) => string(blob.value()),
-            Entry::Object(object) => match object.value() {
-                Value::String(bytes) => string(bytes),
-                Value::List(found) => list(found),
-                Value::Set(found) => set(found),
-                Value::Hash(found) => hash(found, now.unix.0),
-                Value::SortedSet(found) => sorted_set(found),
-                Value::Stream(found) => stream(found),
+            Entry::Object(object) => match object.contents() {
+                ValueRef::String(bytes) => string(bytes),
+                ValueRef::List(found) => list(found),
+                ValueRef::Set(found) => set(found),
+                ValueRef::Hash(found) => hash(found, now.unix.0),
+                ValueRef::SortedSet(found) => sorted_set(found),
+                ValueRef::Stream(found) => stream(found),
             },
         };
         if value == Self::default() {

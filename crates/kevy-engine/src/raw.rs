@@ -166,11 +166,24 @@ pub(crate) fn address_of<T: ?Sized>(place: &T) -> &[u8] {
 /// Begins to load the cache line at which `place` starts. Unlike a read, it holds up no later instruction.
 #[inline]
 pub fn prefetch<T>(place: &T) {
+    prefetch_address(core::ptr::from_ref(place).cast());
+}
+
+/// As [`prefetch`], for a value that may straddle two cache lines.
+#[inline]
+pub(crate) fn prefetch_both_ends<T>(place: &T) {
+    let start = core::ptr::from_ref(place).cast::<u8>();
+    prefetch_address(start);
+    prefetch_address(start.wrapping_add(size_of::<T>() - 1));
+}
+
+#[inline]
+fn prefetch_address(place: *const u8) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: every x86-64 processor has the instruction, and it has no effect that a program can see.
     unsafe {
         use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(core::ptr::from_ref(place).cast());
+        _mm_prefetch::<_MM_HINT_T0>(place.cast());
     }
     #[cfg(target_arch = "aarch64")]
     // SAFETY: the instruction has no effect that a program can see.

@@ -33,9 +33,9 @@ impl Keyspace {
     ) -> Result<Option<&T>, ErrorReply> {
         match self.lookup(key, now, effects) {
             None => Ok(None),
-            Some(Entry::Object(object)) => T::view(&object.value)
-                .ok_or(ErrorReply::WrongType)
-                .map(Some),
+            Some(Entry::Object(object)) => {
+                object.collection().ok_or(ErrorReply::WrongType).map(Some)
+            }
             Some(Entry::String(_)) => Err(ErrorReply::WrongType),
         }
     }
@@ -165,12 +165,13 @@ impl Keyspace {
         let Entry::Object(object) = entry else {
             return Err(ErrorReply::WrongType);
         };
-        let collection = T::view_mut(&mut object.value).ok_or(ErrorReply::WrongType)?;
+        let collection = object.collection_mut::<T>().ok_or(ErrorReply::WrongType)?;
         let part_before = collection.next_deadline();
         let result = change(collection, &limits);
         collection.shrink_to_fit(&limits);
         let part_after = collection.next_deadline();
         let vacant = collection.is_vacant();
+        object.repack();
         let after = entry.memory_bytes();
         self.used_bytes = (self.used_bytes + after).saturating_sub(before);
         self.part_deadline_changed(hash, part_before, part_after);

@@ -98,23 +98,47 @@ pub enum Value {
     Stream(Box<Stream>),
 }
 
-/// Calls a method of [`Collection`] on whatever collection `$value` is; a string gives `$string`.
+/// A borrowed [`Value`], wherever it lies.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ValueRef<'a> {
+    String(&'a Vec<u8>),
+    List(&'a List),
+    Hash(&'a Hash),
+    Set(&'a Set),
+    SortedSet(&'a SortedSet),
+    Stream(&'a Stream),
+}
+
+impl<'a> From<&'a Value> for ValueRef<'a> {
+    #[inline]
+    fn from(value: &'a Value) -> Self {
+        match value {
+            Value::String(bytes) => Self::String(bytes),
+            Value::List(list) => Self::List(list),
+            Value::Hash(hash) => Self::Hash(hash),
+            Value::Set(set) => Self::Set(set),
+            Value::SortedSet(set) => Self::SortedSet(set),
+            Value::Stream(stream) => Self::Stream(stream),
+        }
+    }
+}
+
+/// Calls a method of [`Collection`] on whatever collection `$value`, a [`Value`] or a [`ValueRef`], is; a string gives `$string`.
 macro_rules! on_collection {
-    ($value:expr, $bytes:ident => $string:expr, $found:ident => $call:expr) => {
+    ($kind:ident: $value:expr, $bytes:ident => $string:expr, $found:ident => $call:expr) => {
         match $value {
-            Value::String($bytes) => $string,
-            Value::List($found) => $call,
-            Value::Hash($found) => $call,
-            Value::Set($found) => $call,
-            Value::SortedSet($found) => $call,
-            Value::Stream($found) => $call,
+            $kind::String($bytes) => $string,
+            $kind::List($found) => $call,
+            $kind::Hash($found) => $call,
+            $kind::Set($found) => $call,
+            $kind::SortedSet($found) => $call,
+            $kind::Stream($found) => $call,
         }
     };
 }
 
-impl Value {
-    /// The name that `TYPE` replies.
-    pub fn type_name(&self) -> &'static str {
+impl ValueRef<'_> {
+    fn type_name(self) -> &'static str {
         match self {
             Self::String(_) => "string",
             Self::List(_) => "list",
@@ -125,14 +149,25 @@ impl Value {
         }
     }
 
+    fn encoding(self) -> Encoding {
+        on_collection!(Self: self, _bytes => Encoding::Raw, found => found.encoding())
+    }
+}
+
+impl Value {
+    /// The name that `TYPE` replies.
+    pub fn type_name(&self) -> &'static str {
+        ValueRef::from(self).type_name()
+    }
+
     /// How it is stored.
     pub fn encoding(&self) -> Encoding {
-        on_collection!(self, _bytes => Encoding::Raw, found => found.encoding())
+        ValueRef::from(self).encoding()
     }
 
     /// Bytes it holds on the heap, an estimate.
-    fn heap_bytes(&self) -> usize {
-        on_collection!(self, bytes => allocated(bytes.capacity()), found => found.heap_bytes())
+    pub(super) fn heap_bytes(&self) -> usize {
+        on_collection!(Self: self, bytes => allocated(bytes.capacity()), found => found.heap_bytes())
     }
 
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
@@ -141,7 +176,7 @@ impl Value {
         } else if let Self::Stream(stream) = self {
             mover.move_box(stream);
         }
-        on_collection!(self, bytes => mover.move_vec(bytes), found => found.relocate(mover));
+        on_collection!(Self: self, bytes => mover.move_vec(bytes), found => found.relocate(mover));
     }
 }
 
@@ -169,7 +204,7 @@ impl Entry {
         match self {
             Self::String(blob) => Ok(blob.value()),
             Self::Object(object) => {
-                if let Value::String(bytes) = &object.value {
+                if let ValueRef::String(bytes) = object.contents() {
                     Ok(bytes)
                 } else {
                     Err(ErrorReply::WrongType)
@@ -206,7 +241,7 @@ impl Entry {
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::String(_) => "string",
-            Self::Object(object) => object.value.type_name(),
+            Self::Object(object) => object.contents().type_name(),
         }
     }
 
@@ -214,7 +249,7 @@ impl Entry {
     pub fn encoding(&self) -> Encoding {
         match self {
             Self::String(blob) => blob.encoding(),
-            Self::Object(object) => object.value.encoding(),
+            Self::Object(object) => object.contents().encoding(),
         }
     }
 
@@ -233,9 +268,7 @@ impl Entry {
     pub fn memory_bytes(&self) -> usize {
         let heap = match self {
             Self::String(blob) => blob.memory_bytes(),
-            Self::Object(object) => {
-                allocated(size_of::<Object>()) + object.head_bytes() + object.value.heap_bytes()
-            }
+            Self::Object(object) => allocated(size_of::<Object>()) + object.heap_bytes(),
         };
         TABLE_SHARE_BYTES + heap + usize::from(self.has_deadline()) * RECORD_BYTES
     }
@@ -278,7 +311,7 @@ impl Entry {
     fn emit_collection(&self, effects: &mut Effects, deadline: Option<&[u8]>) {
         let Self::Object(object) = self else { return };
         effects.emit(&[b"DEL", object.key()]);
-        on_collection!(&object.value, _bytes => {}, found => found.emit_rebuild(object.key(), effects));
+        on_collection!(ValueRef: object.contents(), _bytes => {}, found => found.emit_rebuild(object.key(), effects));
         if let Some(at) = deadline {
             effects.emit(&[b"PEXPIREAT", object.key(), at]);
         }
@@ -290,7 +323,7 @@ impl Entry {
         match self {
             Self::String(_) => None,
             Self::Object(object) => {
-                on_collection!(&object.value, _bytes => None, found => found.next_deadline())
+                on_collection!(ValueRef: object.contents(), _bytes => None, found => found.next_deadline())
             }
         }
     }
@@ -344,14 +377,14 @@ impl Entry {
     /// The value, if it can be written in pieces.
     pub(crate) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
         match self {
-            Self::Object(object) => object.value.capturable(),
+            Self::Object(object) => object.value_mut()?.capturable(),
             Self::String(blob) => Some(blob.as_long_mut()?),
         }
     }
 
     pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
         match self {
-            Self::Object(object) => Stream::view_mut(&mut object.value),
+            Self::Object(object) => object.collection_mut(),
             Self::String(_) => None,
         }
     }

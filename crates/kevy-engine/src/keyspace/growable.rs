@@ -40,7 +40,7 @@ impl<'a> StringMut<'a> {
                 (bytes, Some(captures))
             }
             Entry::Object(object) => {
-                let Value::String(bytes) = &mut object.value else {
+                let Some(Value::String(bytes)) = object.value_mut() else {
                     return Err(ErrorReply::WrongType);
                 };
                 (bytes, None)
@@ -124,7 +124,7 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
             bytes
         }
         Entry::Object(object) => {
-            let (Value::String(bytes), true) = (&mut object.value, is_large) else {
+            let (Some(Value::String(bytes)), true) = (object.value_mut(), is_large) else {
                 return;
             };
             core::mem::take(bytes)

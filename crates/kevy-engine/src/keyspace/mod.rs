@@ -54,6 +54,7 @@ pub use compaction::Compaction;
 pub use databases::DatabaseSize;
 pub use detached::Detached;
 pub use dump::{DumpProgress, DumpReader};
+pub(crate) use entry::ValueRef;
 pub use entry::{EMBSTR_LIMIT_BYTES, Encoding, Entry, Value};
 pub use eviction::EvictionPolicy;
 pub use expiry::{Expiry, ExpiryMode};

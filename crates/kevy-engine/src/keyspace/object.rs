@@ -1,155 +1,267 @@
 //! A key whose value grows in place.
 //!
-//! The struct is kept at 48 bytes. A short key lies inside of it. A longer one has an allocation
-//! of its own, and so has all but the shortest beside a deadline.
+//! The struct is kept at 48 bytes. A short key lies inside of it. A longer one has an allocation of its own, and so has all but the
+//! shortest beside a deadline. A tiny list lies inside of it too, without the box that [`Value::List`] has.
 
 use super::access::{CLOCK_BITS, CLOCK_MASK};
-use super::entry::Value;
+use super::entry::{Value, ValueRef};
 use crate::heap::allocated;
 use crate::mover::Mover;
 use crate::raw::CompactBytes;
+use crate::value::{Collection, List};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
+use once_cell::race::OnceBox;
 
 /// The longest key that lies inside of its object.
 const INLINE_KEY_BYTES: usize = 19;
+/// What a [`TinyList`] stores if its key has no deadline.
+const NO_DEADLINE: i64 = i64::MIN;
 
 /// A key with a value that grows in place.
 #[derive(Clone, Debug)]
-pub struct Object {
-    head: Head,
-    pub(super) value: Value,
+pub struct Object(Layout);
+
+/// `[the length of an inline key: 6 bits][access clock: 26]`
+type Word = [u8; 4];
+
+/// The variants are not nested, so that all share one byte for their tag. Deadlines are in Unix milliseconds.
+#[derive(Clone, Debug)]
+#[rustfmt::skip]
+enum Layout {
+    Inline { word: Word, key: [u8; INLINE_KEY_BYTES], value: Value },
+    Allocated { word: Word, key: Box<[u8]>, value: Value },
+    Expiring { word: Word, deadline: [u8; 8], key: CompactBytes<10>, value: Value },
+    InlineList { word: Word, key: [u8; INLINE_KEY_BYTES], tiny: TinyList },
+    AllocatedList { word: Word, key: Box<[u8]>, tiny: TinyList },
 }
 
-/// The key, its deadline and the 26 bits of its access clock.
+/// What takes the place of a [`Value`] for a tiny list.
 #[derive(Clone, Debug)]
-enum Head {
-    Inline {
-        /// `[the key's length: 6 bits][clock: 26]`
-        word: [u8; 4],
-        key: [u8; INLINE_KEY_BYTES],
-    },
-    Allocated {
-        word: [u8; 4],
-        key: Box<[u8]>,
-    },
-    Expiring {
-        word: [u8; 4],
-        /// Unix milliseconds.
-        deadline: [u8; 8],
-        key: CompactBytes<10>,
-    },
+struct TinyList {
+    list: List,
+    deadline: i64,
+    /// The copy that [`Object::value`] has lent since the last change. The server never asks for one.
+    lent: OnceBox<Value>,
+}
+
+/// Borrows the value of a layout, or else its tiny list.
+macro_rules! body {
+    ($layout:expr) => {
+        match $layout {
+            Layout::Inline { value, .. }
+            | Layout::Allocated { value, .. }
+            | Layout::Expiring { value, .. } => Ok(value),
+            Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. } => Err(tiny),
+        }
+    };
+}
+
+/// Borrows the word of a layout.
+macro_rules! word {
+    ($layout:expr) => {{
+        let (Layout::Inline { word, .. }
+        | Layout::Allocated { word, .. }
+        | Layout::Expiring { word, .. }
+        | Layout::InlineList { word, .. }
+        | Layout::AllocatedList { word, .. }) = $layout;
+        word
+    }};
 }
 
 impl Object {
     /// A key with its value; `deadline` in Unix milliseconds.
-    pub(super) fn new(key: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
-        let head = Head::new(key, deadline, clock);
-        Self { head, value }
+    pub(super) fn new(name: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
+        let clock = clock & CLOCK_MASK;
+        let inline = (name.len() <= INLINE_KEY_BYTES).then(|| {
+            let mut key = [0; INLINE_KEY_BYTES];
+            key[..name.len()].copy_from_slice(name);
+            (
+                ((name.len() as u32) << CLOCK_BITS | clock).to_le_bytes(),
+                key,
+            )
+        });
+        let word = clock.to_le_bytes();
+        Self(match (value, deadline, inline) {
+            (Value::List(list), _, inline) if list.is_tiny() => {
+                let tiny = TinyList {
+                    list: *list,
+                    deadline: stored(deadline),
+                    lent: OnceBox::new(),
+                };
+                match inline {
+                    Some((word, key)) => Layout::InlineList { word, key, tiny },
+                    None => Layout::AllocatedList {
+                        word,
+                        key: name.into(),
+                        tiny,
+                    },
+                }
+            }
+            (value, Some(at), _) => Layout::Expiring {
+                word,
+                deadline: at.to_le_bytes(),
+                key: name.into(),
+                value,
+            },
+            (value, None, Some((word, key))) => Layout::Inline { word, key, value },
+            (value, None, None) => Layout::Allocated {
+                word,
+                key: name.into(),
+                value,
+            },
+        })
     }
 
     /// The key.
     #[inline]
     pub fn key(&self) -> &[u8] {
-        match &self.head {
-            Head::Inline { word, key } => {
+        match &self.0 {
+            Layout::Inline { word, key, .. } | Layout::InlineList { word, key, .. } => {
                 &key[..(u32::from_le_bytes(*word) >> CLOCK_BITS) as usize]
             }
-            Head::Allocated { key, .. } => key,
-            Head::Expiring { key, .. } => key,
+            Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => key,
+            Layout::Expiring { key, .. } => key,
         }
     }
 
-    /// The value.
+    /// The value. A list of a few short elements is copied for this, and the copy is kept until the list changes.
+    #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
     pub fn value(&self) -> &Value {
-        &self.value
+        body!(&self.0).unwrap_or_else(|tiny| {
+            (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value()))
+        })
+    }
+
+    /// The value, if it is a collection of this type.
+    #[inline]
+    pub fn collection<T: Collection>(&self) -> Option<&T> {
+        body!(&self.0).map_or_else(|tiny| T::view_list(&tiny.list), T::view)
+    }
+
+    /// As [`Object::collection`], to be changed. [`Object::repack`] must follow a change of a list.
+    #[inline]
+    pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
+        match body!(&mut self.0) {
+            Ok(value) => T::view_mut(value),
+            Err(tiny) => {
+                tiny.lent = OnceBox::new();
+                T::view_list_mut(&mut tiny.list)
+            }
+        }
+    }
+
+    /// The value, whatever its type.
+    #[inline]
+    pub(crate) fn contents(&self) -> ValueRef<'_> {
+        body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), ValueRef::from)
+    }
+
+    /// The value, unless it is a tiny list.
+    #[inline]
+    pub(super) fn value_mut(&mut self) -> Option<&mut Value> {
+        body!(&mut self.0).ok()
+    }
+
+    /// Changes the layout if a list has become tiny, or has ceased to be.
+    #[inline]
+    pub(super) fn repack(&mut self) {
+        let is_misplaced = match body!(&self.0) {
+            Ok(value) => matches!(value, Value::List(list) if list.is_tiny() && !list.is_empty()),
+            Err(tiny) => !tiny.list.is_tiny(),
+        };
+        if is_misplaced {
+            self.rebuild(None, self.deadline());
+        }
+    }
+
+    /// Lays the value out anew, under another key if one is given.
+    fn rebuild(&mut self, key: Option<&[u8]>, deadline: Option<i64>) {
+        let value = match body!(&mut self.0) {
+            Ok(value) => core::mem::replace(value, Value::String(Vec::new())),
+            Err(tiny) => core::mem::take(&mut tiny.list).into_value(),
+        };
+        *self = Self::new(key.unwrap_or(self.key()), value, deadline, self.clock());
     }
 
     /// When the key goes, in Unix milliseconds.
     #[inline]
     pub(super) fn deadline(&self) -> Option<i64> {
-        let Head::Expiring { deadline, .. } = &self.head else {
-            return None;
-        };
-        Some(i64::from_le_bytes(*deadline))
+        match &self.0 {
+            Layout::Inline { .. } | Layout::Allocated { .. } => None,
+            Layout::Expiring { deadline, .. } => Some(i64::from_le_bytes(*deadline)),
+            Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. } => {
+                Some(tiny.deadline).filter(|at| *at != NO_DEADLINE)
+            }
+        }
     }
 
     /// Changes the deadline; allocates only if there was none before or shall be none.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
-        match (deadline, &mut self.head) {
-            (None, Head::Inline { .. } | Head::Allocated { .. }) => {}
-            (Some(at), Head::Expiring { deadline, .. }) => *deadline = at.to_le_bytes(),
-            _ => self.head = Head::new(self.key(), deadline, self.clock()),
+        match (deadline, &mut self.0) {
+            (None, Layout::Inline { .. } | Layout::Allocated { .. }) => {}
+            (Some(at), Layout::Expiring { deadline, .. }) => *deadline = at.to_le_bytes(),
+            (_, Layout::InlineList { tiny, .. } | Layout::AllocatedList { tiny, .. }) => {
+                tiny.deadline = stored(deadline);
+            }
+            _ => self.rebuild(None, deadline),
         }
     }
 
     /// The same value under another key.
     pub(super) fn set_key(&mut self, key: &[u8]) {
-        self.head = Head::new(key, self.deadline(), self.clock());
+        self.rebuild(Some(key), self.deadline());
     }
 
     #[inline]
     pub(super) fn clock(&self) -> u32 {
-        let (Head::Inline { word, .. }
-        | Head::Allocated { word, .. }
-        | Head::Expiring { word, .. }) = &self.head;
-        u32::from_le_bytes(*word) & CLOCK_MASK
+        u32::from_le_bytes(*word!(&self.0)) & CLOCK_MASK
     }
 
     #[inline]
     pub(super) fn set_clock(&mut self, clock: u32) {
-        let (Head::Inline { word, .. }
-        | Head::Allocated { word, .. }
-        | Head::Expiring { word, .. }) = &mut self.head;
+        let word = word!(&mut self.0);
         *word = (u32::from_le_bytes(*word) & !CLOCK_MASK | clock & CLOCK_MASK).to_le_bytes();
     }
 
-    /// What the key's allocation costs.
+    /// What the allocations of the key and the value cost, an estimate.
     #[inline]
-    pub(super) fn head_bytes(&self) -> usize {
-        match &self.head {
-            Head::Inline { .. } => 0,
-            Head::Allocated { key, .. } => allocated(key.len()),
-            Head::Expiring { key, .. } => key.heap_bytes(),
-        }
+    pub(super) fn heap_bytes(&self) -> usize {
+        let key_bytes = match &self.0 {
+            Layout::Inline { .. } | Layout::InlineList { .. } => 0,
+            Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => {
+                allocated(key.len())
+            }
+            Layout::Expiring { key, .. } => key.heap_bytes(),
+        };
+        let unboxed = |tiny: &TinyList| tiny.list.heap_bytes() - size_of::<List>();
+        key_bytes + body!(&self.0).map_or_else(unboxed, Value::heap_bytes)
     }
 
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
-        match &mut self.head {
-            Head::Inline { .. } => {}
-            Head::Allocated { key, .. } => mover.move_slice(key),
-            Head::Expiring { key, .. } => mover.move_bytes(key),
+        match &mut self.0 {
+            Layout::Inline { .. } | Layout::InlineList { .. } => {}
+            Layout::Allocated { key, .. } | Layout::AllocatedList { key, .. } => {
+                mover.move_slice(key);
+            }
+            Layout::Expiring { key, .. } => mover.move_bytes(key),
         }
-        self.value.relocate(mover);
+        match body!(&mut self.0) {
+            Ok(value) => value.relocate(mover),
+            Err(tiny) => tiny.list.relocate(mover),
+        }
     }
 }
 
-impl Head {
-    fn new(name: &[u8], deadline: Option<i64>, clock: u32) -> Self {
-        let clock = clock & CLOCK_MASK;
-        let word = clock.to_le_bytes();
-        if let Some(deadline) = deadline.map(i64::to_le_bytes) {
-            let key = name.into();
-            return Self::Expiring {
-                word,
-                deadline,
-                key,
-            };
-        }
-        if name.len() > INLINE_KEY_BYTES {
-            let key = name.into();
-            return Self::Allocated { word, key };
-        }
-        let word = ((name.len() as u32) << CLOCK_BITS | clock).to_le_bytes();
-        let mut key = [0; INLINE_KEY_BYTES];
-        key[..name.len()].copy_from_slice(name);
-        Self::Inline { word, key }
-    }
+/// A deadline as a [`TinyList`] stores it. The earliest possible one is moved by a millisecond.
+fn stored(deadline: Option<i64>) -> i64 {
+    deadline.map_or(NO_DEADLINE, |at| at.max(NO_DEADLINE + 1))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
+    use crate::value::{EncodingLimits, End, Hash};
 
     #[test]
     fn an_object_takes_48_bytes() {
@@ -170,6 +282,38 @@ mod tests {
             let found = (object.key(), object.deadline());
             assert_eq!(found, (&b"other"[..], Some(i64::MAX)));
             assert_eq!(object.clock(), CLOCK_MASK);
+        }
+    }
+
+    #[test]
+    #[expect(deprecated, reason = "the released accessor has to keep working")]
+    fn a_list_keeps_its_key_and_deadline_as_it_grows_and_shrinks() {
+        let limits = EncodingLimits::default();
+        for (key, deadline) in [
+            (&b"key"[..], None),
+            (&[b'k'; 19], Some(5)),
+            (&[b'k'; 20], Some(i64::MAX)),
+        ] {
+            let mut object = Object::new(key, List::default().into_value(), None, 7);
+            object.set_deadline(deadline);
+            for len in (1..=40).chain((1..40).rev()) {
+                let list = object.collection_mut::<List>().unwrap();
+                if list.len() < len {
+                    list.push(End::Left, [&b"element"[..]].into_iter(), &limits);
+                } else {
+                    list.pop(End::Right, 1, &limits);
+                }
+                list.shrink_to_fit(&limits);
+                object.repack();
+                assert_eq!(
+                    (object.key(), object.deadline(), object.clock()),
+                    (key, deadline, 7)
+                );
+                assert_eq!(List::view(object.value()).map(List::len), Some(len));
+                assert!(object.collection::<Hash>().is_none());
+                let is_tiny = object.collection::<List>().unwrap().is_tiny();
+                assert_eq!(object.value_mut().is_none(), is_tiny);
+            }
         }
     }
 }

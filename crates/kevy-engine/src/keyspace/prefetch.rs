@@ -94,10 +94,7 @@ impl Keyspace {
     pub fn prefetch_bytes(&self, key: &Prefetch) {
         match self.table.get(key.place) {
             Some(Entry::String(blob)) => blob.prefetch(),
-            Some(Entry::Object(object)) => {
-                prefetch(&**object);
-                prefetch(&object.value);
-            }
+            Some(Entry::Object(object)) => crate::raw::prefetch_both_ends(&**object),
             None => {}
         }
     }

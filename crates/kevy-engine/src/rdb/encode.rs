@@ -2,7 +2,7 @@
 
 use super::primitive::{put_bytes, put_length, put_string};
 use super::{Kind, intset, listpack, payload, stream};
-use crate::keyspace::{Encoding, Entry, Value};
+use crate::keyspace::{Encoding, Entry, Value, ValueRef};
 use crate::number::parse_i64;
 use crate::value::hash::Field;
 use crate::value::{Collection, Hash, List, Set, SortedSet};
@@ -28,14 +28,16 @@ impl Encoded {
                 let kind = string(&mut bytes, blob.value());
                 Some(Self { kind, bytes })
             }
-            Entry::Object(object) => Self::of_value(object.value(), fields_now_ms, Kind::Stream2),
+            Entry::Object(object) => {
+                Self::of_value(object.contents(), fields_now_ms, Kind::Stream2)
+            }
         }
     }
 
     /// As [`Encoded::of`], for Valkey 9.
     pub(super) fn for_valkey(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
         let hash = match entry {
-            Entry::Object(object) => Hash::view(object.value()),
+            Entry::Object(object) => object.collection::<Hash>(),
             Entry::String(_) => None,
         };
         let expires = |hash: &&Hash| {
@@ -56,18 +58,18 @@ impl Encoded {
 
     /// All of `value`, in a kind that may be logged.
     pub(super) fn for_log(value: &Value) -> Option<Self> {
-        Self::of_value(value, i64::MIN, Kind::Stream3)
+        Self::of_value(value.into(), i64::MIN, Kind::Stream3)
     }
 
-    fn of_value(value: &Value, fields_now_ms: i64, stream_kind: Kind) -> Option<Self> {
+    fn of_value(value: ValueRef<'_>, fields_now_ms: i64, stream_kind: Kind) -> Option<Self> {
         let mut bytes = Vec::new();
         let kind = match value {
-            Value::String(value) => string(&mut bytes, value),
-            Value::List(found) => list(&mut bytes, found),
-            Value::Set(found) => set(&mut bytes, found),
-            Value::Hash(found) => hash(&mut bytes, found, fields_now_ms)?,
-            Value::SortedSet(found) => sorted_set(&mut bytes, found),
-            Value::Stream(found) => {
+            ValueRef::String(value) => string(&mut bytes, value),
+            ValueRef::List(found) => list(&mut bytes, found),
+            ValueRef::Set(found) => set(&mut bytes, found),
+            ValueRef::Hash(found) => hash(&mut bytes, found, fields_now_ms)?,
+            ValueRef::SortedSet(found) => sorted_set(&mut bytes, found),
+            ValueRef::Stream(found) => {
                 stream::encode(&mut bytes, found, stream_kind);
                 stream_kind
             }

@@ -5,7 +5,7 @@
 use super::file::FileVersion;
 use super::primitive::{put_length, put_string};
 use super::{Kind, stream};
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Entry, ValueRef};
 use crate::value::Collection;
 use crate::value::capture::{Piece, Reader};
 use crate::value::hash::Field;
@@ -40,12 +40,12 @@ impl Pieces {
         let (mut first_deadline, mut trailer) = (0, Vec::new());
         let (kind, count) = match &*entry {
             Entry::String(blob) => (Kind::String, blob.value().len()),
-            Entry::Object(object) => match object.value() {
-                Value::String(bytes) => (Kind::String, bytes.len()),
-                Value::List(list) => (Kind::List, list.len()),
-                Value::Set(set) => (Kind::Set, set.len()),
-                Value::SortedSet(set) => (Kind::SortedSet, set.len()),
-                Value::Hash(hash) => {
+            Entry::Object(object) => match object.contents() {
+                ValueRef::String(bytes) => (Kind::String, bytes.len()),
+                ValueRef::List(list) => (Kind::List, list.len()),
+                ValueRef::Set(set) => (Kind::Set, set.len()),
+                ValueRef::SortedSet(set) => (Kind::SortedSet, set.len()),
+                ValueRef::Hash(hash) => {
                     first_deadline = hash.next_deadline().unwrap_or(0).max(now_ms);
                     let kind = match hash.next_deadline() {
                         None => Kind::Hash,
@@ -54,7 +54,7 @@ impl Pieces {
                     };
                     (kind, Some(hash.len(now_ms)).filter(|count| *count > 0)?)
                 }
-                Value::Stream(found) => {
+                ValueRef::Stream(found) => {
                     stream::put_trailer(&mut trailer, found, Kind::Stream2);
                     (Kind::Stream2, found.entries().blocks())
                 }

@@ -132,7 +132,7 @@ pub(super) fn shown(keyspace: &mut Keyspace) -> Vec<Vec<u8>> {
     let mut seen = vec![kind];
     seen.extend(looks.iter().map(|look| line(keyspace, look)));
     if let Some(Entry::Object(object)) = keyspace.held(b"k")
-        && let Value::Hash(hash) = object.value()
+        && let Some(hash) = object.collection::<crate::value::Hash>()
     {
         let mut fields: Vec<Vec<u8>> = hash
             .fields(i64::MIN)

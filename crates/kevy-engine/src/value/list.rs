@@ -6,6 +6,7 @@
 
 mod capture;
 mod chunks;
+mod limit;
 pub(in crate::value) mod packed;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use crate::raw::Thin;
 use alloc::boxed::Box;
 use chunks::Chunks;
 use core::ops::Range;
+use limit::Limit;
 use packed::{Iter, Packed};
 use tiny::Tiny;
 
@@ -94,6 +96,12 @@ impl List {
     /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether it has a few short elements in one allocation.
+    #[inline]
+    pub(crate) fn is_tiny(&self) -> bool {
+        matches!(self.form(), Form::Tiny(_))
     }
 
     /// The elements from left to right.
@@ -415,6 +423,14 @@ impl Collection for List {
         }
     }
 
+    fn view_list(list: &List) -> Option<&Self> {
+        Some(list)
+    }
+
+    fn view_list_mut(list: &mut List) -> Option<&mut Self> {
+        Some(list)
+    }
+
     fn into_value(self) -> Value {
         Value::List(Box::new(self))
     }
@@ -446,51 +462,5 @@ impl Collection for List {
 
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects) {
         emit_in_batches(effects, b"RPUSH", key, self.iter());
-    }
-}
-
-/// How much one piece may hold, by `list-max-listpack-size`: bytes of a listpack or a number of elements.
-#[derive(Clone, Copy, Debug)]
-enum Limit {
-    Bytes(u64),
-    Count(usize),
-}
-
-impl Limit {
-    /// A piece limited by its count never has more bytes (Redis: `SIZE_SAFETY_LIMIT`).
-    const MOST_BYTES: u64 = 8192;
-
-    fn of(limits: &EncodingLimits) -> Self {
-        match limits.list_max_listpack_size {
-            count @ 1.. => Self::Count(count as usize),
-            // Redis lets at least one element be.
-            0 => Self::Count(1),
-            -1 => Self::Bytes(4 << 10),
-            -2 => Self::Bytes(8 << 10),
-            -3 => Self::Bytes(16 << 10),
-            -4 => Self::Bytes(32 << 10),
-            ..=-5 => Self::Bytes(64 << 10),
-        }
-    }
-
-    fn most_elements(self) -> usize {
-        match self {
-            Self::Bytes(_) => usize::MAX,
-            Self::Count(limit) => limit,
-        }
-    }
-
-    fn is_exceeded_by(self, bytes: u64, count: usize) -> bool {
-        match self {
-            Self::Bytes(limit) => bytes > limit,
-            Self::Count(limit) => bytes > Self::MOST_BYTES || count > limit,
-        }
-    }
-
-    fn has_half_left(self, bytes: u64, count: usize) -> bool {
-        match self {
-            Self::Bytes(limit) => bytes <= limit / 2,
-            Self::Count(limit) => count <= limit / 2,
-        }
     }
 }

@@ -32,6 +32,20 @@ pub trait Collection: Sized {
     /// As [`Collection::view`], to be changed.
     fn view_mut(value: &mut Value) -> Option<&mut Self>;
 
+    /// The collection that `list` is, if this type is that of lists.
+    #[doc(hidden)]
+    #[inline]
+    fn view_list(_list: &List) -> Option<&Self> {
+        None
+    }
+
+    /// As [`Collection::view_list`], to be changed.
+    #[doc(hidden)]
+    #[inline]
+    fn view_list_mut(_list: &mut List) -> Option<&mut Self> {
+        None
+    }
+
     /// The value that holds this collection.
     fn into_value(self) -> Value;
 

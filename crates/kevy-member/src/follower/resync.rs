@@ -8,7 +8,8 @@ use crate::context::Context;
 use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, Replayer, entries_of, first_key};
 use bytes::BytesMut;
 use kevy_engine::digest::{Digest, TransferDigest};
-use kevy_engine::keyspace::{Entry, Transfer, TransferProgress, Value};
+use kevy_engine::keyspace::{Entry, Transfer, TransferProgress};
+use kevy_engine::value::{Hash, Set};
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::log::{Requests, push_request, split_effect};
 use kevy_proto::resp::encode_request;
@@ -456,7 +457,7 @@ fn has_same_value(key: &Name, entry: &Entry, requests: &Requests<'_>, now: Now) 
     let Entry::Object(object) = entry else {
         return false;
     };
-    if !matches!(object.value(), Value::Set(_) | Value::Hash(_)) {
+    if object.collection::<Set>().is_none() && object.collection::<Hash>().is_none() {
         return false;
     }
     let mut scratch = Keyspace::new(0);

@@ -191,7 +191,7 @@ fn sets_of<'k>(
     let sets = keys.iter().zip(visible).map(|(key, is_visible)| {
         let entry = keyspace.held(key).filter(|_| is_visible)?;
         match entry {
-            Entry::Object(object) => Set::view(object.value()),
+            Entry::Object(object) => object.collection::<Set>(),
             Entry::String(_) => None,
         }
     });

@@ -2,7 +2,7 @@
 
 use super::{Options, Order};
 use crate::Context;
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Entry, ValueRef};
 use crate::value::{List, Set, SortedSet};
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -24,13 +24,13 @@ pub(super) fn load<'a>(
         return Err(ErrorReply::WrongType);
     };
     let unsorted = matches!(options.order, Order::AsTheyAre);
-    let elements = match object.value() {
-        Value::List(list) if unsorted => list_part(list, &options),
-        Value::List(list) => list.iter().map(<[u8]>::to_vec).collect(),
-        Value::SortedSet(set) if unsorted => sorted_set_part(set, &options),
-        Value::SortedSet(set) => set.elements().map(|(member, _)| member.to_vec()).collect(),
-        Value::Set(set) if unsorted && !sorts_sets => set_part(set, &options),
-        Value::Set(set) => {
+    let elements = match object.contents() {
+        ValueRef::List(list) if unsorted => list_part(list, &options),
+        ValueRef::List(list) => list.iter().map(<[u8]>::to_vec).collect(),
+        ValueRef::SortedSet(set) if unsorted => sorted_set_part(set, &options),
+        ValueRef::SortedSet(set) => set.elements().map(|(member, _)| member.to_vec()).collect(),
+        ValueRef::Set(set) if unsorted && !sorts_sets => set_part(set, &options),
+        ValueRef::Set(set) => {
             if unsorted {
                 options.order = Order::By {
                     pattern: None,
@@ -39,7 +39,9 @@ pub(super) fn load<'a>(
             }
             set.iter().map(|member| member.to_vec()).collect()
         }
-        Value::String(_) | Value::Hash(_) | Value::Stream(_) => return Err(ErrorReply::WrongType),
+        ValueRef::String(_) | ValueRef::Hash(_) | ValueRef::Stream(_) => {
+            return Err(ErrorReply::WrongType);
+        }
     };
     Ok((elements, options))
 }

@@ -2,7 +2,7 @@
 //! `name` of the hash at `data_x`, and `#` to the element itself.
 
 use crate::Context;
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Entry, ValueRef};
 use alloc::vec::Vec;
 
 /// What `pattern` leads to from `element`, if it is there and of the right type.
@@ -15,7 +15,7 @@ pub(super) fn lookup(cx: &mut Context<'_>, pattern: &[u8], element: &[u8]) -> Op
     let entry = cx.keyspace.lookup(&key, cx.now, cx.effects)?;
     match (entry, field) {
         (Entry::Object(object), Some(field)) => {
-            if let Value::Hash(hash) = object.value() {
+            if let ValueRef::Hash(hash) = object.contents() {
                 hash.get(field, now_ms).map(|field| field.value.to_vec())
             } else {
                 None

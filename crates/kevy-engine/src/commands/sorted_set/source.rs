@@ -1,6 +1,6 @@
 //! What `ZUNION` and its relatives read: sorted sets, and sets as if every member had the score 1.
 
-use crate::keyspace::{Entry, Value};
+use crate::keyspace::{Entry, ValueRef};
 use crate::value::{Set, SortedSet};
 use kevy_proto::resp::ErrorReply;
 
@@ -24,10 +24,10 @@ impl<'a> Source<'a> {
         let Entry::Object(object) = entry else {
             return Err(ErrorReply::WrongType);
         };
-        match object.value() {
-            Value::SortedSet(set) => Ok(Self::SortedSet(set)),
-            Value::Set(set) => Ok(Self::Set(set)),
-            Value::String(_) | Value::List(_) | Value::Hash(_) | Value::Stream(_) => {
+        match object.contents() {
+            ValueRef::SortedSet(set) => Ok(Self::SortedSet(set)),
+            ValueRef::Set(set) => Ok(Self::Set(set)),
+            ValueRef::String(_) | ValueRef::List(_) | ValueRef::Hash(_) | ValueRef::Stream(_) => {
                 Err(ErrorReply::WrongType)
             }
         }

@@ -4,7 +4,6 @@ use super::read::Read;
 use crate::Context;
 use crate::commands::is_option;
 use crate::keyspace::Entry;
-use crate::value::Collection;
 use crate::value::stream::{Stream, StreamId};
 use crate::wait::{Awaited, Wait};
 use alloc::boxed::Box;
@@ -91,7 +90,7 @@ pub(crate) fn group_has_news(
     let Some(Entry::Object(object)) = entry else {
         return true;
     };
-    let Some(stream) = Stream::view(object.value()) else {
+    let Some(stream) = object.collection::<Stream>() else {
         return true;
     };
     stream.group(name).is_none_or(|group| {
@@ -115,7 +114,7 @@ pub fn has_idle_entries(entry: &Entry, args: Args<'_>, now: Now) -> bool {
     };
     let found = parse(args).and_then(|read| {
         let option = read.group?;
-        let group = Stream::view(object.value())?.group(option.name)?;
+        let group = object.collection::<Stream>()?.group(option.name)?;
         Some(group.may_have_delivered_by(now.unix.0.saturating_sub(option.min_idle_ms?)))
     });
     found == Some(true)

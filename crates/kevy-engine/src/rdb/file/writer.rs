@@ -3,7 +3,7 @@
 use super::super::pieces::Pieces;
 use super::super::{Encoded, Kind, payload, put_length, put_string};
 use super::opcode;
-use crate::keyspace::{Access, AccessReader, Entry, Value};
+use crate::keyspace::{Access, AccessReader, Entry, ValueRef};
 use crate::value::Collection;
 use crate::value::stream::times::{ACTIVE_TIMES, active_times};
 use alloc::vec::Vec;
@@ -29,13 +29,13 @@ impl FileVersion {
     pub fn needed_by(entry: &Entry) -> Self {
         let has_deadlines = match entry {
             Entry::String(_) => false,
-            Entry::Object(object) => match object.value() {
-                Value::Hash(hash) => hash.next_deadline().is_some(),
-                Value::String(_)
-                | Value::List(_)
-                | Value::Set(_)
-                | Value::SortedSet(_)
-                | Value::Stream(_) => false,
+            Entry::Object(object) => match object.contents() {
+                ValueRef::Hash(hash) => hash.next_deadline().is_some(),
+                ValueRef::String(_)
+                | ValueRef::List(_)
+                | ValueRef::Set(_)
+                | ValueRef::SortedSet(_)
+                | ValueRef::Stream(_) => false,
             },
         };
         if has_deadlines {

@@ -18,7 +18,7 @@ const NEVER: i64 = -1;
 
 fn consumers(entry: &Entry) -> impl Iterator<Item = (&[u8], &Consumer)> {
     let stream = match entry {
-        Entry::Object(object) => Stream::view(object.value()),
+        Entry::Object(object) => object.collection::<Stream>(),
         Entry::String(_) => None,
     };
     let groups = stream.into_iter().flat_map(Stream::groups);

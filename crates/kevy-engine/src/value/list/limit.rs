@@ -1,0 +1,49 @@
+//! The size of the pieces of a list.
+
+use crate::value::EncodingLimits;
+
+/// How much one piece may hold, by `list-max-listpack-size`: bytes of a listpack or a number of elements.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Limit {
+    Bytes(u64),
+    Count(usize),
+}
+
+impl Limit {
+    /// A piece limited by its count never has more bytes (Redis: `SIZE_SAFETY_LIMIT`).
+    pub(super) const MOST_BYTES: u64 = 8192;
+
+    pub(super) fn of(limits: &EncodingLimits) -> Self {
+        match limits.list_max_listpack_size {
+            count @ 1.. => Self::Count(count as usize),
+            // Redis lets at least one element be.
+            0 => Self::Count(1),
+            -1 => Self::Bytes(4 << 10),
+            -2 => Self::Bytes(8 << 10),
+            -3 => Self::Bytes(16 << 10),
+            -4 => Self::Bytes(32 << 10),
+            ..=-5 => Self::Bytes(64 << 10),
+        }
+    }
+
+    pub(super) fn most_elements(self) -> usize {
+        match self {
+            Self::Bytes(_) => usize::MAX,
+            Self::Count(limit) => limit,
+        }
+    }
+
+    pub(super) fn is_exceeded_by(self, bytes: u64, count: usize) -> bool {
+        match self {
+            Self::Bytes(limit) => bytes > limit,
+            Self::Count(limit) => bytes > Self::MOST_BYTES || count > limit,
+        }
+    }
+
+    pub(super) fn has_half_left(self, bytes: u64, count: usize) -> bool {
+        match self {
+            Self::Bytes(limit) => bytes <= limit / 2,
+            Self::Count(limit) => count <= limit / 2,
+        }
+    }
+}
