@@ -29,6 +29,7 @@ mod stream;
 mod string;
 
 pub use generic::copy_database;
+pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;
 pub use keys::scan_count;
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};

@@ -10,6 +10,8 @@
 //! * [`Manifest`] reads which files there are.
 //! * [`AofReader`] gives the requests of a file. Those of a transaction are given only once all of it has arrived.
 
+#[doc(hidden)]
+pub mod late_fields;
 mod manifest;
 #[doc(hidden)]
 pub mod newer;

@@ -3,15 +3,15 @@
 use crate::keyspace::Entry;
 use crate::number::parse_i64;
 use crate::rdb::UnsupportedType;
+use crate::value::EncodingLimits;
 use crate::value::stream::{Entries, Group, Stream, StreamId};
-use crate::value::{Collection, EncodingLimits, Hash};
 use crate::{Effects, Keyspace};
 use alloc::borrow::ToOwned;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
-use kevy_proto::time::{Now, UnixMillis};
+use kevy_proto::time::Now;
 
 /// The commands that write the types which Redis has without further modules.
 const WRITERS: [(&str, &[&str]); 2] = [
@@ -29,10 +29,6 @@ const WRITERS: [(&str, &[&str]); 2] = [
     ),
     ("vectorset", &["VADD", "VREM", "VSETATTR"]),
 ];
-
-/// How long a source normally takes at most to remove an expired field and to propagate that.
-#[doc(hidden)]
-pub const FIELD_REMOVAL_MS: i64 = 2000;
 
 fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
@@ -125,76 +121,6 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
     }
 }
 
-/// An `HPERSIST` that has just arrived from a primary, without the fields that had probably expired there, if there are any.
-///
-/// Redis skips such fields but propagates the whole request. The field with the latest deadline was alive, or nothing would have
-/// been propagated. So was probably a field whose deadline is long past: this copy lags, or the source would have removed it. If
-/// such a field had expired after all, its `HDEL` is still to come. If none comes for a field that this leaves out, see
-/// [`with_fields_due_by`].
-#[doc(hidden)]
-pub fn without_expired_fields(
-    keyspace: &mut Keyspace,
-    now: Now,
-    args: Args<'_>,
-    effects: &mut Effects,
-) -> Option<RequestBuffer> {
-    let (hash, names) = (hash_at(keyspace, args.get(1)?)?, field_names(args));
-    let deadline_of = |name: &[u8]| hash.get(name, i64::MIN)?.deadline;
-    let latest = names.iter().filter_map(deadline_of).max()?;
-    let expired = now.unix.0.saturating_sub(FIELD_REMOVAL_MS)..now.unix.0.min(latest);
-    let is_kept = |name: &[u8]| !deadline_of(name).is_some_and(|at| expired.contains(&at));
-    if names.iter().all(is_kept) {
-        return None;
-    }
-    effects.note_ambiguity();
-    with_fields(args, is_kept)
-}
-
-/// The request with only those of its fields that are still here with a deadline before `arrival`, if there are any. These are
-/// the fields that [`without_expired_fields`] has left out, and that the primary has not removed since.
-#[doc(hidden)]
-pub fn with_fields_due_by(
-    keyspace: &Keyspace,
-    arrival: UnixMillis,
-    args: Args<'_>,
-) -> Option<RequestBuffer> {
-    let hash = hash_at(keyspace, args.get(1)?)?;
-    with_fields(args, |name| {
-        hash.get(name, i64::MIN)
-            .is_some_and(|field| field.is_due(arrival.0))
-    })
-}
-
-fn hash_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<&'a Hash> {
-    match keyspace.held(key)? {
-        Entry::Object(object) => Hash::view(object.value()),
-        Entry::String(_) => None,
-    }
-}
-
-/// The names in `HPERSIST key FIELDS count name..`.
-#[doc(hidden)]
-pub fn field_names(args: Args<'_>) -> Args<'_> {
-    args.skip(4)
-}
-
-/// The request with only some of its [fields](field_names), if any is left. `is_kept` sees each name once, in order.
-#[doc(hidden)]
-pub fn with_fields(
-    args: Args<'_>,
-    mut is_kept: impl FnMut(&[u8]) -> bool,
-) -> Option<RequestBuffer> {
-    let names = field_names(args);
-    let kept: Vec<&[u8]> = names.iter().filter(|name| is_kept(name)).collect();
-    if kept.is_empty() {
-        return None;
-    }
-    let count = kept.len().to_string();
-    let head = args.iter().take(3);
-    let words = head.chain([count.as_bytes()]).chain(kept);
-    Some(RequestBuffer::from_slices(words))
-}
-
 /// Whether a Redis of this version lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added. It propagates the request
 /// as it was given.
 #[doc(hidden)]
@@ -212,7 +138,7 @@ pub fn with_entries_read_limited(keyspace: &Keyspace, args: Args<'_>) -> Option<
     let value_at = (5..args.len()).rfind(|at| is(args.at(*at), "ENTRIESREAD"))? + 1;
     let read = parse_i64(args.get(value_at)?)?;
     let added = match keyspace.held(args.at(2)) {
-        Some(Entry::Object(object)) => Stream::view(object.value())?.entries().added(),
+        Some(Entry::Object(object)) => object.collection::<Stream>()?.entries().added(),
         Some(Entry::String(_)) | None => 0,
     };
     let limited = read.min(added).to_string();
@@ -329,57 +255,5 @@ impl Nack {
             });
         }
         released
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::value::hash::Field;
-
-    /// What is left at 10 s of an `HPERSIST` of fields that are named after their deadlines.
-    fn persisted(deadlines: &[i64]) -> Option<String> {
-        let (mut keyspace, mut effects) = (Keyspace::new(0), Effects::on());
-        let now = Now {
-            unix: UnixMillis(10_000),
-            ..Now::default()
-        };
-        let count = deadlines.len().to_string();
-        let mut request =
-            RequestBuffer::from_slices(["HPERSIST", "h", "FIELDS", &count].map(str::as_bytes));
-        for &at in deadlines {
-            let name = at.to_string();
-            let field = Field {
-                name: name.as_bytes(),
-                value: b"v",
-                deadline: Some(at),
-            };
-            let set = |hash: &mut Hash, limits: &EncodingLimits| hash.set(field, 0, limits);
-            assert_eq!(
-                keyspace.edit_or_create(b"h", now, &mut effects, set),
-                Ok(true)
-            );
-            request.push(name.as_bytes());
-        }
-        let left = without_expired_fields(&mut keyspace, now, request.args(), &mut effects);
-        assert_eq!(effects.take_ambiguity(), left.is_some());
-        let left = left?;
-        let words: Vec<_> = left.args().iter().map(String::from_utf8_lossy).collect();
-        Some(words.join(" "))
-    }
-
-    #[test]
-    fn hpersist_skips_a_field_that_has_just_expired() {
-        let left = persisted(&[9_999, 50_000, 10_000]);
-        assert_eq!(left.as_deref(), Some("HPERSIST h FIELDS 2 50000 10000"));
-        let left = persisted(&[9_990, 9_999]);
-        assert_eq!(left.as_deref(), Some("HPERSIST h FIELDS 1 9999"));
-    }
-
-    #[test]
-    fn hpersist_that_arrives_late_keeps_its_fields() {
-        for deadlines in [&[9_999][..], &[9_999, 7_999], &[7_999, 50_000]] {
-            assert_eq!(persisted(deadlines), None, "{deadlines:?}");
-        }
     }
 }

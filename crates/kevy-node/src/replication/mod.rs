@@ -50,7 +50,7 @@ pub(crate) use links::Side;
 #[doc(hidden)]
 pub use links::needs_fresh_address;
 pub use node::{NodeMessage, ShardMessage};
-pub(crate) use redis::{FieldName, RedisReport, RedisStep};
+pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
 pub use requests::RoleWish;

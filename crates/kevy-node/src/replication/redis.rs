@@ -9,8 +9,6 @@
 mod fields;
 mod work;
 
-pub(crate) use fields::FieldName;
-
 use super::change::{Next, Step};
 use super::config::{backlog_bytes, new_sink};
 use super::cut_over;
@@ -20,6 +18,7 @@ use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use crate::store::{Dependencies, Stores};
+use kevy_config::credentials::Credentials;
 use kevy_config::replication::{CLIENT_PORT_SCHEME, OFFSET_FROM_PORT};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, HistoryId};
@@ -404,11 +403,7 @@ impl Replication {
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
             return false;
         };
-        let login = Login {
-            user: credentials.user(),
-            password: credentials.password(),
-            port: env.settings().server.port,
-        };
+        let login = login(env, &credentials);
         psync.handle_connected(&login, env.now().monotonic);
         true
     }
@@ -440,5 +435,13 @@ impl Replication {
             });
         }
         Some(link)
+    }
+}
+
+fn login<'a>(env: &Env, credentials: &'a Credentials) -> Login<'a> {
+    Login {
+        user: credentials.user(),
+        password: credentials.password(),
+        port: env.settings().server.port,
     }
 }

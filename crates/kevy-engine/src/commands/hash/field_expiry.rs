@@ -133,6 +133,37 @@ fn condition_and_fields<'a>(
     Ok((Condition::of(&conditions), names))
 }
 
+/// What an `HPERSIST` or an `HPEXPIREAT` from a primary does to each of its fields.
+#[derive(Clone, Copy)]
+pub(crate) struct DeadlineChange<'a> {
+    pub(crate) names: Args<'a>,
+    /// `None` for `HPERSIST`.
+    expiry: Option<(Condition, UnixMillis)>,
+}
+
+impl<'a> DeadlineChange<'a> {
+    /// `None` for any other request, and for a malformed one.
+    pub(crate) fn parse(args: Args<'a>) -> Option<Self> {
+        let (names, expiry) = if is(args.at(0), "hpersist") {
+            (shown_fields(args).ok()?, None)
+        } else if is(args.at(0), "hpexpireat") {
+            let deadline = UnixMillis(parse_i64(args.get(2)?)?);
+            let (condition, names) = condition_and_fields(args, true).ok()?;
+            (names, Some((condition, deadline)))
+        } else {
+            return None;
+        };
+        Some(Self { names, expiry })
+    }
+
+    /// The deadline that a live field has afterwards, in Unix milliseconds.
+    pub(crate) fn applied_to(&self, current: Option<i64>) -> Option<i64> {
+        let (condition, deadline) = self.expiry?;
+        let is_allowed = condition.permits(current.map(UnixMillis), deadline);
+        is_allowed.then_some(deadline.0).or(current)
+    }
+}
+
 /// Reads options and one `FIELDS`. `fields` takes its part of what follows that word; `option` reads the option with which its
 /// arguments begin, and says how many that takes, 0 if it is none.
 pub(super) fn in_any_order<'a>(

@@ -1,6 +1,7 @@
 //! Applies what a Redis or a Valkey that this node follows has sent. Shard 0 does it, in units over all stores, so that readers
 //! and a restart find a state that the primary had.
 
+mod expired_hashes;
 mod late_fields;
 
 use crate::base::Mutation;
@@ -22,7 +23,7 @@ use kevy_proto::command::Kind;
 use kevy_proto::resp::{Args, RequestBuffer, RespVersion};
 use kevy_proto::time::Now;
 use kevy_replicate::psync::Work;
-use late_fields::LateFields;
+use late_fields::Lookups;
 
 /// After how many bytes a turn applies no more, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
@@ -39,7 +40,8 @@ pub(in crate::exec) struct Applier {
     snapshot: Option<Box<Snapshot>>,
     /// See [`newer::limits_entries_read`].
     limits_entries_read: bool,
-    late_fields: LateFields,
+    is_valkey: bool,
+    late: Lookups,
 }
 
 #[derive(Debug)]
@@ -85,7 +87,7 @@ impl Shard {
             let mut commits = Dependencies::default();
             self.end_unit(&mut commits);
             if let Some(replication) = &mut self.replication {
-                replication.end_redis_unit(commits, !self.exec.upstream.late_fields.is_empty());
+                replication.end_redis_unit(commits, self.exec.upstream.late.is_pending());
             }
             self.exec.upstream.is_at_work = false;
         }
@@ -131,7 +133,8 @@ impl Shard {
     fn begin_loading_snapshot(&mut self) -> Result<(), String> {
         let limits = self.stores.own().keyspace.encoding_limits();
         self.exec.upstream.database = 0;
-        self.exec.upstream.late_fields = LateFields::default();
+        self.exec.upstream.late = Lookups::default();
+        self.exec.upstream.is_valkey = false;
         self.exec.upstream.snapshot = Some(Box::new(Snapshot {
             reader: FileReader::new(limits),
             database: 0,
@@ -187,6 +190,9 @@ impl Shard {
             }
             Item::Aux { name, value } if *name == *b"redis-ver" => {
                 self.exec.upstream.limits_entries_read = newer::limits_entries_read(&value);
+            }
+            Item::Aux { name, .. } if *name == *b"valkey-ver" => {
+                self.exec.upstream.is_valkey = true;
             }
             Item::Function(code) => {
                 let load = RequestBuffer::from_slices([&b"FUNCTION"[..], b"LOAD", &code]);
@@ -348,30 +354,39 @@ impl Shard {
         let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
             return Err("wrong number of arguments".into());
         };
-        self.keep_late_fields_that_move(command.name, args);
+        if self.apply_without_late_fields(command.name, args)
+            || self.apply_to_expired_hash(command.name, args)?
+        {
+            return Ok(());
+        }
         self.metrics.set_current_command(found.index);
         self.metrics.stats().count_call(found.index);
         let mut reply = BytesMut::new();
         self.stores.effects().take_ambiguity();
-        let shortened = self.without_late_fields(command.name, args);
-        let applied = shortened.as_ref().map_or(args, RequestBuffer::args);
-        self.run_command(command, applied, RespVersion::V2, &mut reply);
-        if self.stores.effects().take_ambiguity()
-            && let Some(replication) = &mut self.replication
+        self.run_command(command, args, RespVersion::V2, &mut reply);
+        if self.stores.effects().take_ambiguity() {
+            self.report_ambiguity(command.name, args.at(1));
+        }
+        self.track_late_fields(command.name, args);
+        self.show((self.exec.upstream.database, "primary"), found, args);
+        match reply.strip_prefix(b"-") {
+            Some(error) => Err(quoted(error.trim_ascii_end())),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts a command whose result the stream does not determine, and logs it now and then.
+    fn report_ambiguity(&mut self, name: &str, key: &[u8]) {
+        if let Some(replication) = &mut self.replication
             && let count = replication.count_ambiguous_command()
             && count.is_power_of_two()
         {
             tracing::warn!(
                 count,
                 "{} \"{}\" may have stored another result than at the source, which propagates the command and not its result. Check with kevy compare",
-                command.name.to_ascii_uppercase(),
-                quoted(args.at(1))
+                name.to_ascii_uppercase(),
+                quoted(key)
             );
-        }
-        self.show((self.exec.upstream.database, "primary"), found, args);
-        match reply.strip_prefix(b"-") {
-            Some(error) => Err(quoted(error.trim_ascii_end())),
-            None => Ok(()),
         }
     }
 }

@@ -5,21 +5,13 @@ use crate::replication::Replication;
 use crate::replication::asking::Subject;
 use crate::replication::spool::quoted;
 use bytes::BytesMut;
+use kevy_engine::redis_aof::late_fields::FieldId;
 use kevy_proto::resp::encode_request;
 use kevy_proto::time::Instant;
-use kevy_replicate::psync::Login;
 use std::time::Duration;
 
 /// How long the Redis has for an answer. A cut-over waits for it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A field of a hash.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct FieldName<'a> {
-    pub(crate) database: u32,
-    pub(crate) key: &'a [u8],
-    pub(crate) name: &'a [u8],
-}
 
 /// A question about fields. At most one is under way.
 #[derive(Debug)]
@@ -30,25 +22,17 @@ pub(super) enum Lookup {
     },
     /// For each field, whether the Redis has it.
     Answered(Vec<bool>),
-    Failed,
+    Failed(String),
 }
 
 impl Replication {
     /// Asks for these fields. [`Self::take_field_lookup`] has the answer.
-    pub(crate) fn look_fields_up<'a>(
-        &mut self,
-        env: &mut Env,
-        fields: impl Iterator<Item = FieldName<'a>>,
-    ) {
+    pub(crate) fn look_fields_up(&mut self, env: &mut Env, fields: &[FieldId]) {
         let Some(address) = self.redis_upstream().map(ToString::to_string) else {
             return;
         };
         let credentials = env.startup().credentials.clone();
-        let login = Login {
-            user: credentials.user(),
-            password: credentials.password(),
-            port: env.settings().server.port,
-        };
+        let login = super::login(env, &credentials);
         let mut requests = BytesMut::from(&login.auth_request().unwrap_or_default()[..]);
         let (mut count, mut selected) = (usize::from(!requests.is_empty()), 0);
         for field in fields {
@@ -57,7 +41,7 @@ impl Replication {
                 encode_request([b"SELECT", selected.to_string().as_bytes()], &mut requests);
                 count += 1;
             }
-            encode_request([b"HEXISTS", field.key, field.name], &mut requests);
+            encode_request([&b"HEXISTS"[..], &field.key, &field.name], &mut requests);
             count += 1;
         }
         let connection = self.ask(env, Subject::Fields, address, requests.freeze(), count);
@@ -72,18 +56,19 @@ impl Replication {
         self.field_lookup_deadline().is_some()
     }
 
-    /// For each field that was asked for, whether the Redis has it. `None` if it has not told.
-    pub(crate) fn take_field_lookup(&mut self) -> Option<Vec<bool>> {
+    /// For each field that was asked for, whether the Redis has it. `None` if nothing was asked, and the reason if it has not told.
+    pub(crate) fn take_field_lookup(&mut self) -> Option<Result<Vec<bool>, String>> {
         match self.redis.as_mut()?.field_lookup.take()? {
-            Lookup::Answered(fields) => Some(fields),
-            Lookup::Asked { .. } | Lookup::Failed => None,
+            Lookup::Answered(fields) => Some(Ok(fields)),
+            Lookup::Failed(reason) => Some(Err(reason)),
+            Lookup::Asked { .. } => None,
         }
     }
 
     pub(in crate::replication) fn field_lookup_deadline(&self) -> Option<Instant> {
         match self.redis.as_ref()?.field_lookup.as_ref()? {
             Lookup::Asked { until, .. } => Some(*until),
-            Lookup::Answered(_) | Lookup::Failed => None,
+            Lookup::Answered(_) | Lookup::Failed(_) => None,
         }
     }
 
@@ -103,13 +88,7 @@ impl Replication {
         };
         redis.field_lookup = Some(match answer.map_err(str::to_owned).and_then(existence) {
             Ok(fields) => Lookup::Answered(fields),
-            Err(reason) => {
-                tracing::warn!(
-                    "Cannot ask {} whether some fields of hashes had expired before an HPERSIST, so they are kept: {reason}. Check with kevy compare",
-                    redis.upstream
-                );
-                Lookup::Failed
-            }
+            Err(reason) => Lookup::Failed(reason),
         });
     }
 }

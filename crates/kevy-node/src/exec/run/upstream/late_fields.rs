@@ -1,175 +1,236 @@
-//! Fields of hashes whose deadline has just passed when an `HPERSIST` arrives from the primary.
-//!
-//! Redis skips the expired fields of an `HPERSIST`, but propagates the whole request. The stream does not tell whether a field had
-//! expired there, or whether the request has only arrived late. So such fields are left out at first. The primary normally removes
-//! an expired one soon. If it has not, perhaps because it is paused, it is asked for the field.
+//! Asks the primary for the fields whose new deadlines wait in [`LateFields`], and applies its answers.
 
-use super::BYTES_PER_TURN;
-use crate::replication::{FieldName, Replication};
+use crate::replication::Replication;
 use crate::shard::Shard;
-use kevy_engine::redis_aof::newer;
+use kevy_engine::commands::copy_database;
+use kevy_engine::redis_aof::late_fields::{FieldId, LateFields, Screened};
 use kevy_proto::resp::{Args, RequestBuffer};
-use kevy_proto::time::UnixMillis;
-use std::collections::VecDeque;
+use kevy_proto::time::{Instant, UnixMillis};
+use std::time::Duration;
 
-/// How many bytes of requests wait for a decision. Further requests are applied whole.
-const WAITING_BYTES: usize = 16 * 1024 * 1024;
+/// How long a change waits before the primary is asked. Its active expiry normally removes an expired field meanwhile. The answer
+/// waits as long, so that the stream first brings the renames that the primary had run before it answered.
+const LOOKUP_DELAY: Duration = Duration::from_millis(100);
+/// How long the next lookup waits after one has failed, and how often denied fields are swept.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How many fields one lookup takes, by [`FieldId::bytes`].
+const LOOKUP_BYTES: usize = 512 * 1024;
+/// How long a primary that does not answer has to remove a field. After that the field counts as alive.
+const REMOVAL_MS: i64 = 2000;
 
-/// The requests of which fields were left out, the oldest first.
+/// The changes that wait, and the lookup of their fields.
 #[derive(Debug, Default)]
-pub(super) struct LateFields {
-    waiting: VecDeque<Deferred>,
-    waiting_bytes: usize,
-    /// The primary is asked for the fields of these requests.
-    asked: Vec<Deferred>,
-    /// The request at work consists of fields that were left out.
+pub(super) struct Lookups {
+    fields: LateFields,
+    /// The fields of the lookup that is under way.
+    asked: Vec<FieldId>,
+    next_at: Option<Instant>,
+    /// The request at work comes from [`LateFields`], and is not screened again.
     is_applying: bool,
 }
 
-#[derive(Clone, Debug)]
-struct Deferred {
-    arrival: UnixMillis,
-    database: u32,
-    request: RequestBuffer,
-}
-
-impl LateFields {
-    pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.asked.is_empty()
-    }
-}
-
-impl Deferred {
-    fn fields(&self) -> impl Iterator<Item = FieldName<'_>> {
-        let (args, database) = (self.request.args(), self.database);
-        newer::field_names(args).iter().map(move |name| FieldName {
-            database,
-            key: args.at(1),
-            name,
-        })
+impl Lookups {
+    /// Whether a cut-over has to wait.
+    pub(super) fn is_pending(&self) -> bool {
+        self.fields.has_unconfirmed()
     }
 }
 
 impl Shard {
-    /// An `HPERSIST` without the fields that had probably expired at the primary, if it has any.
-    pub(super) fn without_late_fields(
-        &mut self,
-        name: &str,
-        args: Args<'_>,
-    ) -> Option<RequestBuffer> {
-        let late = &self.exec.upstream.late_fields;
-        if name != "hpersist" || late.is_applying || late.waiting_bytes >= WAITING_BYTES {
-            return None;
+    /// Applies a request without the changes that may revive a field, if it has any. Returns whether it did.
+    pub(super) fn apply_without_late_fields(&mut self, name: &str, args: Args<'_>) -> bool {
+        if !matches!(name, "hpersist" | "hpexpireat") || self.exec.upstream.late.is_applying {
+            return false;
         }
-        let shortened = self.edit_key(args, newer::without_expired_fields)?;
-        let deferred = Deferred {
-            arrival: self.env.now().unix,
-            database: self.exec.upstream.database,
-            request: RequestBuffer::from_args(args),
+        // The turn may have begun before the primary ran the request.
+        let arrival = UnixMillis(self.env.read_unix_micros() / 1000);
+        let (database, now) = (self.exec.upstream.database, self.env.now());
+        let store = self.stores.get(self.env.map().owner_of_key(args.at(1)));
+        let late = &mut self.exec.upstream.late;
+        let was_pending = late.is_pending();
+        match (late.fields).screen(store.database(database), database, arrival, args) {
+            Screened::Whole => false,
+            Screened::Unchecked => {
+                self.report_ambiguity(name, args.at(1));
+                false
+            }
+            Screened::Replaced(requests) => {
+                if !was_pending {
+                    late.next_at = Some(now.monotonic + LOOKUP_DELAY);
+                }
+                self.apply_deadlines(database, &requests);
+                true
+            }
+        }
+    }
+
+    /// Tells the changes that wait of a request that has overwritten their fields, or taken their hash elsewhere.
+    pub(super) fn track_late_fields(&mut self, name: &str, args: Args<'_>) {
+        if self.exec.upstream.late.fields.is_empty() {
+            return;
+        }
+        let database = self.exec.upstream.database;
+        let number = |at| self.database_in(args.at(at)).unwrap_or(database);
+        let to = match name {
+            "rename" | "renamenx" => (database, args.at(2)),
+            "copy" => (copy_database(args).unwrap_or(database), args.at(2)),
+            "move" => (number(2), args.at(1)),
+            "hsetex" => return (self.exec.upstream.late.fields).overwrite_fields(database, args),
+            "restore" => {
+                return (self.exec.upstream.late.fields).overwrite_key((database, args.at(1)));
+            }
+            "swapdb" => {
+                let (one, other) = (number(1), number(2));
+                return self.exec.upstream.late.fields.swap_databases(one, other);
+            }
+            _ => return,
         };
-        let late = &mut self.exec.upstream.late_fields;
-        late.waiting_bytes += deferred.request.len_bytes();
-        late.waiting.push_back(deferred);
-        Some(shortened)
+        (self.exec.upstream.late.fields).copy_key((database, args.at(1)), to);
     }
 
     /// Whether [`Self::settle_late_fields`] has something to do.
     pub(super) fn has_due_late_fields(&self) -> bool {
-        if self.exec.upstream.late_fields.asked.is_empty() {
-            return self.is_oldest_late_field_due();
-        }
-        !(self.replication.as_deref()).is_some_and(Replication::is_looking_fields_up)
+        let late = &self.exec.upstream.late;
+        let Some(replication) = self.replication.as_deref() else {
+            return false;
+        };
+        !replication.is_looking_fields_up()
+            && (late
+                .next_at
+                .is_some_and(|at| at <= self.env.now().monotonic)
+                || late.is_pending() && replication.has_drained_redis_stream())
     }
 
-    /// Whether the primary has had the time to remove the fields of the oldest request, or its stream has ended for a cut-over.
-    fn is_oldest_late_field_due(&self) -> bool {
-        let (late, replication) = (&self.exec.upstream.late_fields, self.replication.as_deref());
-        late.waiting.front().is_some_and(|oldest| {
-            self.env.now().unix.0 - oldest.arrival.0 > newer::FIELD_REMOVAL_MS
-                || replication.is_some_and(Replication::has_drained_redis_stream)
-        })
-    }
-
-    /// Applies the primary's answer, and asks for the next fields. Returns the bytes of the requests that it has looked at.
+    /// Applies the primary's answer, or asks for the next fields. Returns the bytes that it has looked at.
     pub(super) fn settle_late_fields(&mut self) -> usize {
         if !self.has_due_late_fields() {
             return 0;
         }
-        self.apply_field_lookup();
-        let (mut asked, mut spent_bytes) = (Vec::new(), 0);
-        while spent_bytes < BYTES_PER_TURN
-            && self.is_oldest_late_field_due()
-            && let Some(deferred) = self.exec.upstream.late_fields.waiting.pop_front()
-        {
-            self.exec.upstream.late_fields.waiting_bytes -= deferred.request.len_bytes();
-            spent_bytes += deferred.request.len_bytes();
-            if let Some(request) = self.rest_of(&deferred) {
-                asked.push(Deferred {
-                    request,
-                    ..deferred
-                });
-            }
-        }
-        if let Some(replication) = &mut self.replication
-            && !asked.is_empty()
-        {
-            replication.look_fields_up(&mut self.env, asked.iter().flat_map(Deferred::fields));
-        }
-        self.exec.upstream.late_fields.asked = asked;
+        let asked = std::mem::take(&mut self.exec.upstream.late.asked);
+        let (spent_bytes, delay) = if asked.is_empty() {
+            let bytes = self.look_late_fields_up();
+            let has_asked = !self.exec.upstream.late.asked.is_empty();
+            (
+                bytes,
+                if has_asked {
+                    LOOKUP_DELAY
+                } else {
+                    Duration::ZERO
+                },
+            )
+        } else {
+            let bytes = asked.iter().map(FieldId::bytes).sum();
+            let delay = self.apply_field_lookup(&asked, bytes >= LOOKUP_BYTES);
+            (bytes, delay)
+        };
+        let late = &mut self.exec.upstream.late;
+        let delay = if late.is_pending() {
+            delay
+        } else {
+            RETRY_DELAY
+        };
+        late.next_at = (!late.fields.is_empty()).then(|| self.env.now().monotonic + delay);
         spent_bytes
     }
 
-    fn apply_field_lookup(&mut self) {
-        let answer = self
-            .replication
-            .as_deref_mut()
-            .and_then(Replication::take_field_lookup);
-        let mut exists = answer.into_iter().flatten();
-        for deferred in std::mem::take(&mut self.exec.upstream.late_fields.asked) {
-            // Without an answer a field is kept: to revive one does less harm than to lose one.
-            let is_alive = |_: &[u8]| exists.next().unwrap_or(true);
-            if let Some(request) = newer::with_fields(deferred.request.args(), is_alive) {
-                self.apply_rest(&Deferred {
-                    request,
-                    ..deferred
-                });
-            }
-        }
-    }
-
-    /// Applies what was left out for a key that the next request takes elsewhere, where nobody would ask for its fields. If they had
-    /// expired, the primary removes them there.
-    pub(super) fn keep_late_fields_that_move(&mut self, name: &str, args: Args<'_>) {
-        let late = &self.exec.upstream.late_fields;
-        if late.is_empty() || !matches!(name, "rename" | "renamenx" | "move" | "copy" | "swapdb") {
-            return;
-        }
-        let moves = |it: &&Deferred| name == "swapdb" || it.request.args().at(1) == args.at(1);
-        let all = late.asked.iter().chain(&late.waiting);
-        let moving: Vec<Deferred> = all.filter(moves).cloned().collect();
-        let selection = self.exec.unit.selection;
-        for deferred in &moving {
-            self.apply_rest(deferred);
-        }
-        self.exec.unit.selection = selection;
-    }
-
-    /// The request with the fields that were left out of it, and that the primary has neither removed nor changed since.
-    fn rest_of(&mut self, deferred: &Deferred) -> Option<RequestBuffer> {
-        let args = deferred.request.args();
-        let store = self.stores.get(self.env.map().owner_of_key(args.at(1)));
-        newer::with_fields_due_by(store.database(deferred.database), deferred.arrival, args)
-    }
-
-    fn apply_rest(&mut self, deferred: &Deferred) {
-        let Some(rest) = self.rest_of(deferred) else {
-            return;
+    /// Asks for the first unconfirmed fields. If there are none, it sweeps the denied ones.
+    fn look_late_fields_up(&mut self) -> usize {
+        let (late, mut spent_bytes) = (&self.exec.upstream.late, 0);
+        let is_sweep = !late.is_pending();
+        let mut fields: Vec<FieldId> = if is_sweep {
+            late.fields.denied().cloned().collect()
+        } else {
+            let has_room = |field: &&FieldId| {
+                let has_room = spent_bytes < LOOKUP_BYTES;
+                spent_bytes += field.bytes();
+                has_room
+            };
+            let all = late.fields.unconfirmed().map(|(field, _)| field);
+            all.take_while(has_room).cloned().collect()
         };
-        let selected = std::mem::replace(&mut self.exec.upstream.database, deferred.database);
-        self.exec.upstream.late_fields.is_applying = true;
-        let applied = self.apply_requests(&[rest]);
+        fields.retain(|field| {
+            let store = self.stores.get(self.env.map().owner_of_key(&field.key));
+            (self.exec.upstream.late.fields).revalidate(store.database(field.database), field)
+        });
+        if !is_sweep
+            && !fields.is_empty()
+            && let Some(replication) = &mut self.replication
+        {
+            replication.look_fields_up(&mut self.env, &fields);
+            let late = &mut self.exec.upstream.late;
+            for field in &fields {
+                late.fields.note_asked(field);
+            }
+            late.asked = fields;
+        }
+        spent_bytes
+    }
+
+    /// Returns how long the next lookup waits.
+    fn apply_field_lookup(&mut self, asked: &[FieldId], was_full: bool) -> Duration {
+        let replication = self.replication.as_deref_mut();
+        match replication.and_then(Replication::take_field_lookup) {
+            Some(Ok(answers)) => {
+                for (field, exists) in asked.iter().zip(answers) {
+                    if !self.exec.upstream.late.fields.awaits_answer(field) {
+                        continue;
+                    }
+                    if exists {
+                        self.confirm_late_field(field);
+                    } else {
+                        self.exec.upstream.late.fields.deny(field);
+                    }
+                }
+                if was_full {
+                    Duration::ZERO
+                } else {
+                    LOOKUP_DELAY
+                }
+            }
+            Some(Err(reason)) => {
+                self.keep_unanswered_fields(&reason);
+                RETRY_DELAY
+            }
+            None => RETRY_DELAY,
+        }
+    }
+
+    /// Takes the fields for alive that the primary has had the time to remove, or all of them at a cut-over. To revive a field
+    /// does less harm than to lose one.
+    fn keep_unanswered_fields(&mut self, reason: &str) {
+        let is_last =
+            (self.replication.as_deref()).is_some_and(Replication::has_drained_redis_stream);
+        let now = self.env.now().unix;
+        let all = self.exec.upstream.late.fields.unconfirmed();
+        let overdue = all.filter(|(_, arrival)| is_last || now.0 - arrival.0 > REMOVAL_MS);
+        let mut kept: Vec<FieldId> = overdue.map(|(field, _)| field.clone()).collect();
+        kept.retain(|field| self.confirm_late_field(field));
+        for field in &kept {
+            self.report_ambiguity("hpersist/hexpire", &field.key);
+        }
+        if !kept.is_empty() {
+            tracing::warn!(
+                fields = kept.len(),
+                "Cannot ask the primary whether fields of hashes had expired before their deadlines were changed, so they are kept: {reason}. Check with kevy compare"
+            );
+        }
+    }
+
+    /// Returns whether the field's deadline was changed.
+    fn confirm_late_field(&mut self, field: &FieldId) -> bool {
+        let store = self.stores.get(self.env.map().owner_of_key(&field.key));
+        let request =
+            (self.exec.upstream.late.fields).confirm(store.database(field.database), field);
+        self.apply_deadlines(field.database, request.as_slice());
+        request.is_some()
+    }
+
+    fn apply_deadlines(&mut self, database: u32, requests: &[RequestBuffer]) {
+        let selected = std::mem::replace(&mut self.exec.upstream.database, database);
+        self.exec.upstream.late.is_applying = true;
+        let applied = self.apply_requests(requests);
         debug_assert_eq!(applied, Ok(()), "the key holds a hash");
-        self.exec.upstream.late_fields.is_applying = false;
+        self.exec.upstream.late.is_applying = false;
         self.exec.upstream.database = selected;
     }
 }

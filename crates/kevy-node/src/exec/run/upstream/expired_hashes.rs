@@ -1,0 +1,47 @@
+//! Valkey keeps a hash whose fields have all expired until it has removed them, and lets `RENAME` and `COPY` take it.
+
+use crate::shard::Shard;
+use kevy_engine::commands::copy_database;
+use kevy_engine::keyspace::Entry;
+use kevy_engine::value::{Collection, Hash};
+use kevy_proto::resp::{Args, RequestBuffer};
+
+impl Shard {
+    /// Applies a request that takes such a hash, if the hash is gone here. Returns whether it did.
+    ///
+    /// An `HDEL` skips the expired fields at the primary, but is propagated whole and removes them here. A hash that is missing
+    /// here therefore had nothing left to show, and all that remains of the request is that its destination is overwritten.
+    pub(super) fn apply_to_expired_hash(
+        &mut self,
+        name: &str,
+        args: Args<'_>,
+    ) -> Result<bool, String> {
+        if !(self.exec.upstream.is_valkey && matches!(name, "rename" | "renamenx" | "copy")) {
+            return Ok(false);
+        }
+        let now = self.env.now().unix.0;
+        let has_expired_fields = |entry: &Entry| match entry {
+            Entry::Object(object) => (object.collection::<Hash>())
+                .and_then(Hash::next_deadline)
+                .is_some_and(|at| at < now),
+            Entry::String(_) => false,
+        };
+        let source = self
+            .keyspace_of(args.at(1))
+            .held(args.at(1))
+            .map(has_expired_fields);
+        // Valkey leaves expired fields out of a copy, and its stream does not tell which those were.
+        if source.is_none_or(|has_expired| has_expired && name == "copy") {
+            self.report_ambiguity(name, args.at(2));
+        }
+        if source.is_some() {
+            return Ok(false);
+        }
+        let selected = self.exec.upstream.database;
+        let destination = (name == "copy").then(|| copy_database(args)).flatten();
+        self.exec.upstream.database = destination.unwrap_or(selected);
+        let applied = self.apply_requests(&[RequestBuffer::from_slices([b"DEL", args.at(2)])]);
+        self.exec.upstream.database = selected;
+        applied.map(|()| true)
+    }
+}
