@@ -172,6 +172,21 @@ pub(super) fn purge() {
     unsafe { mi_collect(true) }
 }
 
+/// Returns the pages that lie wholly within `buffer` to the system. They hold zeros afterwards.
+pub(super) fn discard(buffer: &mut [u8]) {
+    let page_bytes = rustix::param::page_size();
+    let start = buffer.as_ptr().align_offset(page_bytes).min(buffer.len());
+    let length = (buffer.len() - start) / page_bytes * page_bytes;
+    // SAFETY: the range is borrowed exclusively, and this advice at most overwrites it with zeros.
+    unsafe {
+        libc::madvise(
+            buffer[start..].as_mut_ptr().cast(),
+            length,
+            libc::MADV_DONTNEED,
+        )
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -229,5 +244,20 @@ mod tests {
         let default = |option| unsafe { libmimalloc_sys::mi_option_get(option) };
         let options = [PURGE_DELAY, PAGE_MAX_RECLAIM, PAGE_MAX_RECLAIM + 1];
         assert_eq!(options.map(default), [1000, -1, 32]);
+    }
+
+    #[test]
+    fn discarding_a_buffer_spares_its_neighbours() {
+        let mut bytes = vec![1_u8; 1 << 20];
+        let end = bytes.len() - 100;
+        super::discard(&mut bytes[100..end]);
+        super::discard(&mut bytes[1..50]);
+        assert!(
+            bytes[..100]
+                .iter()
+                .chain(&bytes[end..])
+                .all(|byte| *byte == 1)
+        );
+        assert_eq!(bytes[1 << 19], 0);
     }
 }

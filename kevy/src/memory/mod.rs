@@ -117,6 +117,10 @@ impl Reclaimer for BackgroundReclaimer {
         allocator::purge();
     }
 
+    fn discard(&self, buffer: &mut [u8]) {
+        allocator::discard(buffer);
+    }
+
     fn resident_bytes(&self) -> u64 {
         self.shared.resident_bytes.load(Relaxed)
     }

@@ -7,10 +7,12 @@ mod attending;
 
 use super::Shard;
 use super::host::{Event, Host, Patience, Received, Sent};
+use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
 use crate::exec::BATCH_KEYS;
 use kevy_log::DiskOperation;
+use kevy_proto::time::Instant;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -72,6 +74,7 @@ pub async fn drive<H: Host + 'static>(
         }
         driver.turn(&mut shard, &host);
         driver.balance(&mut shard, &host);
+        driver.release_buffer_if_due(&shard);
         while let Some(request) = shard.durability.poll_proxy_sync() {
             host.borrow_mut().sync_for(request);
         }
@@ -109,6 +112,8 @@ pub async fn drive<H: Host + 'static>(
 struct Driver {
     events: Vec<Event>,
     buffer: Box<[u8]>,
+    /// When the pages that long reads have filled in `buffer` are given back.
+    release_at: Option<Instant>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
     /// Connections that the host wants on another shard. Empty between uses; kept for its memory.
@@ -129,6 +134,7 @@ impl Driver {
         Self {
             events: Vec::new(),
             buffer,
+            release_at: None,
             unread: VecDeque::new(),
             leaving: Vec::new(),
             has_work_left: false,
@@ -198,6 +204,18 @@ impl Driver {
         while let Some(slot) = self.leaving.pop() {
             shard.clients.ask_to_leave(slot);
             self.has_work_left = true;
+        }
+    }
+
+    #[inline]
+    fn release_buffer_if_due(&mut self, shard: &Shard) {
+        if (self
+            .release_at
+            .take_if(|at| *at <= shard.env.now().monotonic))
+        .is_some()
+            && let Some(reclaimer) = shard.stores.reclaimer()
+        {
+            reclaimer.discard(&mut self.buffer[LONG_READ_BYTES..]);
         }
     }
 
@@ -336,6 +354,8 @@ impl Driver {
                         send(shard, host, slot);
                     }
                     if count >= LONG_READ_BYTES {
+                        self.release_at
+                            .get_or_insert(shard.env.now().monotonic + RELEASE_INTERVAL);
                         self.balance(shard, host);
                     }
                     if count < self.buffer.len() {

@@ -7,7 +7,7 @@ use kevy_proto::time::Instant;
 use std::time::Duration;
 
 /// How often buffers are given back, and for how long a client must have been idle to lose its own.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a shard knows of its memory.
 #[derive(Debug, Default)]

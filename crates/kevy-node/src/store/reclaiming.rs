@@ -18,6 +18,10 @@ pub trait Reclaimer {
     /// Returns all unused memory to the system, now (`MEMORY PURGE`).
     fn purge(&self);
 
+    /// Returns the pages of a buffer to the system. The buffer stays usable, and its contents do not matter.
+    #[doc(hidden)]
+    fn discard(&self, _buffer: &mut [u8]) {}
+
     /// The resident memory of the process without its code, as it was a moment ago.
     fn resident_bytes(&self) -> u64;
 
