@@ -250,8 +250,8 @@ mod tests {
     fn discarding_a_buffer_spares_its_neighbours() {
         let mut bytes = vec![1_u8; 1 << 20];
         let end = bytes.len() - 100;
-        super::discard(&mut bytes[100..end]);
-        super::discard(&mut bytes[1..50]);
+        discard(&mut bytes[100..end]);
+        discard(&mut bytes[1..50]);
         assert!(
             bytes[..100]
                 .iter()
