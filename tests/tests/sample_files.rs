@@ -18,7 +18,7 @@ const SHARDS: u16 = 2;
 const CONTENTS: &str = "contents.txt";
 
 /// The format that is written.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 /// The databases that its sample uses beside 0.
 const DATABASES: [u32; 2] = [3, 7];
 
@@ -96,6 +96,7 @@ fn make(directory: &Path) {
     ] {
         run(&mut connection, &line);
     }
+    derive(&mut connection);
     let text = contents(&mut connection);
     let (_, written) = server.stop(Signal::TERM);
     fs::create_dir_all(directory).expect("a directory");
@@ -106,6 +107,39 @@ fn make(directory: &Path) {
     copy(written.path(), directory, |name| {
         name == "kevy.layout" || name.contains(".shard-")
     });
+}
+
+/// Runs each command that is logged as a request. The sample pins their results, which no release may change.
+fn derive(connection: &mut Connection) {
+    for number in 0..300 {
+        let score = f64::from(number % 70) / 7.0;
+        run(connection, &format!("SADD {{d}}set {number}"));
+        run(
+            connection,
+            &format!("ZADD {{d}}zset {score} {}", 2 * number),
+        );
+        run(connection, &format!("PFADD {{d}}hll {number}"));
+        run(connection, &format!("APPEND {{d}}bits {number}"));
+    }
+    for line in [
+        "SUNIONSTORE {d}sunion {d}set {d}none",
+        "SINTERSTORE {d}sinter {d}set {d}sunion",
+        "SDIFFSTORE {d}sdiff {d}set {d}none",
+        "ZUNIONSTORE {d}zunion 3 {d}zset {d}set {d}zset WEIGHTS 0.1 0.7 -0.3",
+        "ZINTERSTORE {d}zinter 2 {d}zunion {d}zset AGGREGATE MAX",
+        "ZDIFFSTORE {d}zdiff 2 {d}zunion {d}zset",
+        "ZRANGESTORE {d}zrange {d}zset 9 (1 BYSCORE REV LIMIT 3 200",
+        "SORT {d}set DESC STORE {d}sorted",
+        "SORT {d}zset ALPHA STORE {d}alpha",
+        "BITOP NOT {d}not {d}bits",
+        "BITOP XOR {d}xor {d}bits {d}hll",
+        "PFDEBUG TODENSE {d}hll",
+        "PFMERGE {d}merged {d}hll",
+        "COPY {d}zset {d}copy",
+        "COPY {d}set {d}set DB 3",
+    ] {
+        run(connection, line);
+    }
 }
 
 fn copy(from: &Path, to: &Path, wanted: impl Fn(&str) -> bool) {
@@ -130,10 +164,15 @@ fn files_of_format_2_are_read() {
 
 #[test]
 fn files_of_format_3_are_read() {
+    read(3);
+}
+
+#[test]
+fn files_of_format_4_are_read() {
     if std::env::var_os("KEVY_BLESS").is_some() {
         make(&samples(FORMAT));
     }
-    read(3);
+    read(4);
 }
 
 /// Written under `allkeys-lfu`, after 20 reads of one key with `lfu-log-factor 0`.

@@ -8,7 +8,7 @@ use kevy_proto::resp::{Args, Span};
 ///
 /// Each effect concerns the key at its argument 1 only (`FLUSHALL` has none), so that it can be logged by the key's
 /// owner. A `RENAME` also writes its argument 2, and so comes behind a `DEL` of that key, in one keyspace with the other
-/// ([`RenameByName`](crate::keyspace::RenameByName)). If nobody wants effects ([`Effects::off`]) collecting costs one branch.
+/// ([`RenameByName`](crate::keyspace::RenameByName)). kevy's server also lets an effect compute its key from others. If nobody wants effects ([`Effects::off`]) collecting costs one branch.
 ///
 /// An effect in another database than 0 begins with a [tag](kevy_proto::log::split_effect).
 #[derive(Debug, Default)]
@@ -98,6 +98,13 @@ impl Effects {
             self.unnoticed.push(self.starts.len());
         }
         self.keep(request.iter().copied());
+    }
+
+    /// Lets `emit` add effects of which nobody is told.
+    pub(crate) fn unnoticed(&mut self, emit: impl FnOnce(&mut Self)) {
+        let first = self.len();
+        emit(self);
+        self.unnoticed.extend(first..self.starts.len());
     }
 
     /// From now on the effects kept include [labels](LABEL).

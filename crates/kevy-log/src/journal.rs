@@ -81,6 +81,8 @@ pub struct Journal {
     health: health::Health,
     /// Size of the snapshot that the log builds on, in bytes.
     base_bytes: u64,
+    /// What the derived effects since the start of the last snapshot have read.
+    derived_bytes: u64,
     /// A segment has begun.
     is_open: bool,
     is_closed: bool,
@@ -145,6 +147,7 @@ impl Journal {
             chore_retry_at: None,
             snapshot: None,
             backoff: backoff::Backoff::default(),
+            derived_bytes: 0,
             is_snapshot_settled: false,
             is_abandoned_busy: false,
             unneeded: VecDeque::new(),
@@ -257,7 +260,7 @@ impl Journal {
     /// state is as replication counts it.
     pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
         debug_assert!(self.may_begin_snapshot());
-        self.is_snapshot_settled = false;
+        (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
         let position = self.writer.roll();
         self.chore = Chore::Drain;
         let header = self.header(FileKind::Snapshot, position);

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
 use kevy_engine::keyspace::Access;
 use kevy_engine::{Command, Context, Effects, Keyspace};
-use kevy_proto::log::{Requests, is_label, split_effect};
+use kevy_proto::log::{Requests, derived_request, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
@@ -35,6 +35,7 @@ impl<'a> Effect<'a> {
     #[inline]
     pub fn parse(effect: Args<'a>) -> Result<Self, ErrorReply> {
         let (database, args) = split_effect(effect);
+        let args = derived_request(args).unwrap_or(args);
         Ok(Self {
             database,
             command: COMMANDS.find(args)?,

@@ -22,6 +22,7 @@
 //! crash may leave and which is cut, from damage to bytes that were durable once, which a person must look at: see
 //! [`judge_fault`].
 
+mod derived;
 mod effect;
 mod entry;
 mod frame;
@@ -29,6 +30,7 @@ mod frames;
 mod label;
 mod segment;
 
+pub use derived::{DERIVE, derived_request, needs_other_keys};
 pub use effect::{DATABASE_TAG, MAX_DATABASES, key_of_effect, split_effect};
 pub use entry::{
     Entries, Entry, EntryFault, Piece, RequestList, Requests, SurveyedRun, TransactionPart,

@@ -21,6 +21,8 @@ pub struct Capabilities {
     pub cuts: bool,
     /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
     pub labels: bool,
+    /// `derive`: it keeps all keys of this stream together, and applies effects that compute one key from others.
+    pub derive: bool,
     /// `group`: it is no member, and wants to be told whom it follows.
     pub group: bool,
     /// The pair `MEMBER`: its name among the members of a cluster that elects.
@@ -51,6 +53,7 @@ impl Capabilities {
             capabilities.cuts |= name == b"cuts";
             capabilities.group |= name == b"group";
             capabilities.labels |= name == b"labels";
+            capabilities.derive |= name == b"derive";
         }
         capabilities
     }
@@ -64,6 +67,7 @@ impl Capabilities {
             (self.cuts, "cuts"),
             (self.labels, "labels"),
             (self.group, "group"),
+            (self.derive, "derive"),
         ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))

@@ -3,6 +3,7 @@
 mod basics;
 mod bug_classes;
 mod commands;
+mod derived_effects;
 mod discovery;
 mod events;
 mod failures;

@@ -4,6 +4,7 @@ mod bits;
 
 use super::columns::in_group;
 use super::string::{clamped_range, is_backwards, is_raw};
+use crate::keyspace::{Derivation, Reads};
 use crate::keyspace::{Encoding, Expiry};
 use crate::{Command, Context, EventClasses, number};
 use alloc::vec::Vec;
@@ -228,7 +229,12 @@ fn bitop(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         bits::invert(&mut result);
         result
     };
-    store(ctx, args.at(2), &result);
+    let from = Derivation {
+        request: args,
+        inputs: sources,
+        reads: Reads::All,
+    };
+    store(ctx, args.at(2), &result, from);
     ctx.reply.length(result.len());
     Ok(())
 }
@@ -293,7 +299,7 @@ fn in_exactly_one(ctx: &mut Context<'_>, keys: Args<'_>) -> Result<Vec<u8>, Erro
 }
 
 /// Sets `key` to a raw string, or removes it if there is nothing to hold, and tells the log.
-fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
+fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8], from: Derivation<'_>) {
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     if value.is_empty() {
         if access.remove() {
@@ -304,6 +310,12 @@ fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
     }
     access.set_encoded(value, Encoding::Raw, Expiry::Never);
     access.note_event(EventClasses::STRING, "set");
+    if ctx
+        .keyspace
+        .emit_derived((key, value.len()), Some(from), ctx.effects)
+    {
+        return;
+    }
     if Encoding::of_string(value) == Encoding::Raw {
         ctx.effects.emit(&[b"SET", key, value]);
     } else {

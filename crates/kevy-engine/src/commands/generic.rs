@@ -2,7 +2,7 @@
 
 use super::columns::in_group;
 use super::is_option;
-use crate::keyspace::{Detached, RenameByName};
+use crate::keyspace::{Derivation, Detached, Reads, RenameByName};
 use crate::number::database_below;
 use crate::{Command, Context, EventClasses};
 use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, TWO_KEYS};
@@ -230,17 +230,26 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
         .note_event(EventClasses::GENERIC, "rename_to", to);
 }
 
-/// Puts an entry in the place of what its key held, expired or not.
-fn place(cx: &mut Context<'_>, entry: Detached) {
+/// Puts a copy in the place of what its key held in the selected database, expired or not. `request` is the `COPY` and its database,
+/// if that is logged in place of the value.
+fn place(cx: &mut Context<'_>, entry: Detached, request: Option<(u32, Derivation<'_>)>) {
+    let (key, database) = (entry.key(), cx.keyspace.database());
     // An expired entry in the way goes first, with its effect and count.
-    cx.keyspace.remove(entry.key(), cx.now, cx.effects);
-    cx.effects.in_database(cx.keyspace.database(), |effects| {
-        effects.labelled(entry.key(), "copy_to", |effects| {
-            entry.emit_effects(effects);
+    cx.keyspace.remove(key, cx.now, cx.effects);
+    cx.effects.in_database(database, |effects| {
+        effects.labelled(key, "copy_to", |effects| match request {
+            None => entry.emit_effects(effects),
+            Some((source, request)) if source == database => request.emit(key, effects),
+            Some((source, request)) => {
+                // Readers find the changed key in this effect, since the request runs in another database.
+                effects.emit(&[b"DEL", key]);
+                effects.in_database(source, |effects| {
+                    effects.unnoticed(|effects| request.emit(key, effects));
+                });
+            }
         });
     });
-    cx.keyspace
-        .note_event(EventClasses::NEW, "new", entry.key());
+    cx.keyspace.note_event(EventClasses::NEW, "new", key);
     cx.keyspace.put(entry);
 }
 
@@ -299,8 +308,20 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let is_copied = cx.keyspace.lookup(from, cx.now, cx.effects).is_some()
         && (!exists_in(cx, database, to) || replace);
     if let Some(copied) = is_copied.then(|| cx.keyspace.copy_as(from, to)).flatten() {
+        let request = Derivation {
+            request: args,
+            inputs: args.skip(1).first(1),
+            reads: Reads::Result,
+        };
+        let is_derived = cx
+            .keyspace
+            .derives(to, copied.entry().memory_bytes(), request);
         cx.keyspace.select(database);
-        place(cx, copied.with_database(database));
+        place(
+            cx,
+            copied.with_database(database),
+            is_derived.then_some((source, request)),
+        );
         // To the eviction the copy is a new key.
         let mut copy = cx.keyspace.lookup_for_write(to, cx.now, cx.effects);
         copy.set_access(0, None);

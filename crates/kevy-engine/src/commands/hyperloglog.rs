@@ -5,6 +5,7 @@ use super::expiry::is;
 use super::string::is_raw;
 use crate::hyperloglog::{self, Corrupted, Encoding, Observation, REGISTERS};
 use crate::keyspace::{self, Expiry, ExpiryMode, KeyAccess};
+use crate::keyspace::{Derivation, Reads};
 use crate::{Command, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec;
@@ -226,7 +227,18 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     store(&mut access, &bytes);
     access.note_event(EventClasses::STRING, "pfadd");
     let first = cx.effects.len();
-    emit_value(cx, key);
+    let from = Derivation {
+        request: args,
+        inputs: args.skip(1),
+        reads: Reads::All,
+    };
+    // Without a dense input, the form of the result depends on `hll-sparse-max-bytes`.
+    if !cx
+        .keyspace
+        .emit_derived((key, bytes.len()), union.dense.then_some(from), cx.effects)
+    {
+        emit_value(cx, key);
+    }
     cx.effects.label(first, key, "pfadd");
     cx.reply.ok();
     Ok(())

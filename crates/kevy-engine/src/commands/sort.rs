@@ -13,6 +13,7 @@ pub use reach::{sort_follows_patterns, sort_prefixes, sort_reach};
 
 use super::columns::in_group;
 use super::is_option;
+use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::{Collection, End, List};
 use crate::{Command, Context, EventClasses};
@@ -65,7 +66,15 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
     if let Some(destination) = options.destination {
         let mut found = Vec::new();
         answer(cx, chosen, &options.gets, |_, value| found.push(value));
-        store(cx, destination, &found);
+        // Patterns reach keys that the request does not name.
+        let is_plain =
+            matches!(options.order, Order::By { pattern: None, .. }) && options.gets.is_empty();
+        let from = Derivation {
+            request: args,
+            inputs: args.skip(1).first(1),
+            reads: Reads::All,
+        };
+        store(cx, destination, &found, is_plain.then_some(from));
         return Ok(());
     }
     // One value at a time, so that the limit on replies bounds the memory.
@@ -95,7 +104,12 @@ fn answer(
 }
 
 /// Makes `destination` a list of the values found, empty strings for those missing; no list if there are none.
-fn store(cx: &mut Context<'_>, destination: &[u8], found: &[Option<Vec<u8>>]) {
+fn store(
+    cx: &mut Context<'_>,
+    destination: &[u8],
+    found: &[Option<Vec<u8>>],
+    from: Option<Derivation<'_>>,
+) {
     let values = found
         .iter()
         .map(|value| value.as_deref().unwrap_or_default());
@@ -109,10 +123,15 @@ fn store(cx: &mut Context<'_>, destination: &[u8], found: &[Option<Vec<u8>>]) {
     }
     let before = cx.keyspace.is_live(destination, cx.now, cx.effects);
     let first = cx.effects.len();
-    if before {
-        cx.effects.emit(&[b"DEL", destination]);
+    if !cx
+        .keyspace
+        .emit_derived((destination, list.heap_bytes()), from, cx.effects)
+    {
+        if before {
+            cx.effects.emit(&[b"DEL", destination]);
+        }
+        list.emit_rebuild(destination, cx.effects);
     }
-    list.emit_rebuild(destination, cx.effects);
     cx.reply.length(list.len());
     let now = cx
         .keyspace

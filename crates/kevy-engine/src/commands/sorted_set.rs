@@ -13,26 +13,33 @@ pub(super) mod remove;
 pub(super) mod scan;
 mod source;
 
-use crate::value::SortedSet;
+use crate::keyspace::Derivation;
 use crate::value::sorted_set::emit_additions;
+use crate::value::{Collection, SortedSet};
 use crate::{Context, EventClasses};
 use kevy_proto::resp::{Encoder, RespVersion};
 
 /// Makes `key` hold `set` and nothing else, tells the log, notes `event`, and gives the number of members; an empty set
-/// removes the key.
+/// removes the key. The log may get the request that the set comes `from` in its place.
 pub(super) fn store(
     cx: &mut Context<'_>,
     key: &[u8],
     set: SortedSet,
     event: &'static str,
+    from: Option<Derivation<'_>>,
 ) -> usize {
     let before = cx.keyspace.is_live(key, cx.now, cx.effects);
     let first = cx.effects.len();
-    if before {
-        cx.effects.emit(&[b"DEL", key]);
-    }
     let count = set.len();
-    emit_additions(key, set.elements(), cx.effects);
+    if !cx
+        .keyspace
+        .emit_derived((key, set.heap_bytes()), from, cx.effects)
+    {
+        if before {
+            cx.effects.emit(&[b"DEL", key]);
+        }
+        emit_additions(key, set.elements(), cx.effects);
+    }
     let now = cx.keyspace.set_collection(key, set, cx.now, cx.effects);
     let event = (EventClasses::SORTED_SET, event);
     cx.keyspace

@@ -20,6 +20,7 @@ mod capture;
 mod collections;
 mod compaction;
 mod databases;
+mod derived;
 mod detached;
 mod dump;
 mod entry;
@@ -52,6 +53,7 @@ pub use blob::Blob;
 #[doc(hidden)]
 pub use compaction::Compaction;
 pub use databases::DatabaseSize;
+pub(crate) use derived::{Derivation, Reads};
 pub use detached::Detached;
 pub use dump::{DumpProgress, DumpReader};
 pub(crate) use entry::ValueRef;
@@ -161,6 +163,7 @@ pub struct Keyspace {
     flushed: dump::Flushed,
     bin: garbage::Bin,
     rename_by_name: RenameByName,
+    deriving: derived::Deriving,
     large_value_bytes: usize,
     stagings: Option<Box<staging::Stagings>>,
     /// Empty between commands.
@@ -207,6 +210,7 @@ impl Keyspace {
             flushed: dump::Flushed::default(),
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
+            deriving: derived::Deriving::default(),
             large_value_bytes: LARGE_VALUE_BYTES,
             stagings: None,
             borrowed: Vec::new(),

@@ -35,7 +35,8 @@ impl Keyspace {
             RenameByName::Never => false,
             RenameByName::WithinSlot => {
                 let bytes = self.held(from).map_or(0, super::Entry::memory_bytes);
-                bytes >= self.large_value_bytes && slot_of(from) == slot_of(to)
+                (bytes >= self.large_value_bytes && slot_of(from) == slot_of(to))
+                    || self.may_derive(to, bytes, [from].into_iter())
             }
             RenameByName::WithinPartition => self.is_within_partition(from, to),
             RenameByName::Always => true,

@@ -14,7 +14,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use kevy_proto::log::{Requests, is_label, key_of_effect, push_request, split_effect};
+use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, push_request, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::{hash_part, slot_of};
 
@@ -370,7 +370,7 @@ impl Outgoing {
 
     fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
         // Another value takes the key's place, or none.
-        if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE" | b"SET") {
+        if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE" | b"SET" | DERIVE) {
             return self.key.cancel();
         }
         if self

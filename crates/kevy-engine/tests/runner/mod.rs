@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kevy_engine::commands::CommandIndex;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Context, Effects, Keyspace};
-use kevy_proto::log::split_effect;
+use kevy_proto::log::{derived_request, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::sync::LazyLock;
@@ -18,12 +18,21 @@ static COMMANDS: LazyLock<CommandIndex> = LazyLock::new(CommandIndex::default);
 
 /// Says whether the command succeeded.
 pub(crate) fn run_args(keyspace: &mut Keyspace, effects: &mut Effects, args: Args<'_>) -> bool {
+    run_at(keyspace, effects, args, NOW)
+}
+
+pub(crate) fn run_at(
+    keyspace: &mut Keyspace,
+    effects: &mut Effects,
+    args: Args<'_>,
+    now: Now,
+) -> bool {
     let mut out = BytesMut::new();
     let mut context = Context {
         keyspace,
         reply: Encoder::new(&mut out, RespVersion::V2),
         effects,
-        now: NOW,
+        now,
         wait: None,
     };
     let command = COMMANDS.find(args).expect("a command");
@@ -33,6 +42,7 @@ pub(crate) fn run_args(keyspace: &mut Keyspace, effects: &mut Effects, args: Arg
 pub(crate) fn replay(keyspace: &mut Keyspace, effects: &Effects) {
     for effect in effects.iter() {
         let (database, effect) = split_effect(effect);
+        let effect = derived_request(effect).unwrap_or(effect);
         keyspace.select(database);
         let is_done = run_args(keyspace, &mut Effects::off(), effect);
         assert!(is_done, "{effect:?}");

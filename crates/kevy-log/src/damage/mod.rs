@@ -308,12 +308,12 @@ fn check_snapshot(disk: &MemoryDisk, name: &str) {
 fn what_a_newer_version_wrote_is_not_cut() {
     let Sample { mut disk, .. } = sample();
     let content = disk.files.get_mut(&last()).unwrap();
-    content[8] = 4;
+    content[8] = 99;
     let sum = kevy_proto::log::checksum(&content[..44]);
     content[44..48].copy_from_slice(&sum.to_le_bytes());
     let inspection = inspect(&disk);
     let reason = fault(&inspection).expect("a fault").reason;
-    assert_eq!(reason, LoadReason::Header(SegmentFault::Format(4)));
+    assert_eq!(reason, LoadReason::Header(SegmentFault::Format(99)));
     let found = remedy(&inspection.shards[0], &inspection.shards, UNIX_MS);
     assert!(matches!(found, Remedy::Beyond(_)), "{found:?}");
 }

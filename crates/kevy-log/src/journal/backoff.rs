@@ -4,6 +4,9 @@ use super::Journal;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
+/// So many bytes that derived effects read count as one byte of the log.
+const DERIVED_BYTES_PER_LOG_BYTE: u64 = 8;
+
 /// The first and the longest delay of an automatic snapshot. The first is Redis's delay after a failed `BGSAVE`.
 const AUTOMATIC: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(10));
 /// The same for the snapshot of a full sync, without which a replica cannot serve.
@@ -36,9 +39,17 @@ impl Journal {
     /// Whether the log has grown to `percentage` of its snapshot, and to its share of `min_bytes`. Never if `percentage` is 0.
     pub fn needs_rewrite(&self, percentage: u64, min_bytes: u64) -> bool {
         let (log_bytes, base_bytes) = self.sizes();
+        let log_bytes = log_bytes + self.derived_bytes / DERIVED_BYTES_PER_LOG_BYTE;
         let has_grown = log_bytes >= min_bytes / u64::from(self.config.manifest.shards.max(1))
             && log_bytes.saturating_mul(100) >= base_bytes.saturating_mul(percentage);
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
+    }
+
+    /// Derived effects in the log read so many more bytes of keys. They are short, so the size of the log alone would not bound the
+    /// time of a replay.
+    #[doc(hidden)]
+    pub fn count_derived_bytes(&mut self, bytes: u64) {
+        self.derived_bytes += bytes;
     }
 
     /// Whether the last failed snapshot was long enough ago to take one that no client asked for.

@@ -406,8 +406,10 @@ impl Log {
         }
     }
 
-    /// Looks whether a snapshot is due.
-    pub(crate) fn want_snapshot_if_due(&mut self, env: &Env, stores: &Stores) {
+    /// Looks whether a snapshot is due. This shard's store is latched.
+    pub(crate) fn want_snapshot_if_due(&mut self, env: &Env, stores: &mut Stores) {
+        let derived_bytes = stores.own().keyspace.take_derived_bytes();
+        self.journal.count_derived_bytes(derived_bytes);
         let Some(report) = self.save_report(env, stores) else {
             return;
         };

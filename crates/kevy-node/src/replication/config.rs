@@ -74,6 +74,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         .filter(|_| env.elects());
     capabilities.databases = true;
     capabilities.labels = true;
+    capabilities.derive = share(env).is_none();
     capabilities.cuts = env.has_cuts() && !env.is_mutant(Mutation::ShardAhead);
     sink.set_capabilities(capabilities);
     sink

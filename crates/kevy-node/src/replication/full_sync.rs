@@ -177,6 +177,20 @@ impl Replication {
         (has_room && !is_waiting).then_some(env.now().monotonic)
     }
 
+    /// Whether a replica cannot apply derived effects, if that has changed since the last call.
+    pub(crate) fn poll_needs_values(&mut self, env: &Env) -> Option<bool> {
+        let needs_values = self.source.needs_values();
+        if std::mem::replace(&mut self.needs_values, needs_values) == needs_values {
+            return None;
+        }
+        if needs_values && env.id() == ShardId(0) {
+            tracing::info!(
+                "A replica applies only values, so COPY, RENAME and the STORE commands log their results while it follows"
+            );
+        }
+        Some(needs_values)
+    }
+
     /// Counts and logs what the source reports.
     pub(crate) fn take_source_events(&mut self, cx: &mut Context<'_>) {
         let (shard, stats) = (cx.env.id().0, cx.metrics.stats());

@@ -111,6 +111,8 @@ pub(crate) struct Replication {
     spool: spool::Spool,
     links: Links,
     has_had_replica: bool,
+    /// What the store was last told: a replica cannot apply derived effects.
+    needs_values: bool,
     cutting: Cutting,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
@@ -265,6 +267,7 @@ impl Replication {
             spool: spool::Spool::default(),
             links: Links::default(),
             has_had_replica: false,
+            needs_values: false,
             cutting: Cutting::default(),
             marks: Marks::default(),
             open: OpenParts::default(),

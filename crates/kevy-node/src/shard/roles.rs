@@ -55,6 +55,11 @@ impl Shard {
         self.take_sink_effects();
         self.follow_redis();
         self.with_replication(Replication::go_on_installing);
+        // This precedes the snapshot for such a replica, so that it can apply all entries behind that.
+        let replication = self.replication.as_deref_mut();
+        if let Some(needs_values) = replication.and_then(|of| of.poll_needs_values(&self.env)) {
+            self.own_store().set_needs_values(needs_values);
+        }
         if let Some(Some(mut walk)) = self.with_replication(Replication::drive_full_sync) {
             loop {
                 self.own_store();

@@ -1,6 +1,7 @@
 //! One store: what a latch guards.
 
 use super::KeyRef;
+use super::effect_forms::EffectForms;
 use super::log_buffer::LogBuffer;
 use super::ordered_slots::OrderedSlots;
 use super::readers::TrackingTable;
@@ -12,7 +13,7 @@ use hashbrown::HashMap;
 use kevy_config::eviction::Eviction;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace, RenameByName};
+use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
 use kevy_member::Written;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
@@ -31,6 +32,7 @@ pub(crate) struct Store {
     pub(crate) written: Written,
     /// Set while a Redis follows this server.
     pub(super) tap: Option<Box<Tap>>,
+    pub(super) forms: EffectForms,
     pub(crate) watches: Watches,
     pub(crate) tracking: TrackingTable,
     pub(crate) waiters: Waiters,
@@ -60,6 +62,7 @@ impl Store {
             log: LogBuffer::default(),
             written: Written::default(),
             tap: None,
+            forms: EffectForms::default(),
             watches: Watches::default(),
             tracking: TrackingTable::default(),
             waiters: Waiters::new(ordered_slots),
@@ -85,7 +88,8 @@ impl Store {
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
         keyspace.want_garbage(true);
-        keyspace.set_rename_by_name(rename_by_name(settings));
+        self.forms.configure(settings);
+        self.choose_effect_forms();
     }
 
     /// Takes what a simulation wants otherwise.
@@ -151,17 +155,6 @@ pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool
     let exists = keyspace.is_alive(key.key, now, &mut Effects::off());
     keyspace.set_expiry_mode(mode);
     exists
-}
-
-/// Only this shard replays its own log. A follower may have another number of shards, and scopes select effects key by key.
-fn rename_by_name(settings: &Settings) -> RenameByName {
-    if settings.has_scopes() {
-        RenameByName::Never
-    } else if settings.replicates() {
-        RenameByName::WithinSlot
-    } else {
-        RenameByName::WithinPartition
-    }
 }
 
 /// Lets a keyspace note what eviction needs.

@@ -7,6 +7,7 @@ mod admission;
 mod claims;
 mod data;
 mod database_key;
+mod effect_forms;
 mod feeding;
 mod latches;
 mod ledger;

@@ -1,7 +1,7 @@
 //! While a Redis or a Valkey follows this server, each store also keeps its commits as commands. A cut joins those of all stores
 //! into one transaction of the [`Feed`] (decision 0027).
 
-use super::Stores;
+use super::{Store, Stores};
 use crate::base::{Env, Mutation};
 use kevy_config::Settings;
 use kevy_engine::keyspace::ExpiryMode;
@@ -9,7 +9,7 @@ use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::{Effect, Replayer};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Requests, is_label, key_of_effect, split_effect};
+use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, split_effect};
 use kevy_proto::pacing::Pacer;
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, Now};
@@ -148,6 +148,7 @@ impl OpenFeed {
 impl Tap {
     fn take(&mut self, effect: Args<'_>) {
         let (database, command) = split_effect(effect);
+        debug_assert_ne!(command.at(0), DERIVE, "a store with a tap logs values");
         if key_of_effect(effect).is_none() {
             self.segment.push_barrier(database, command);
         } else if command.at(0) == b"RESTORE" {
@@ -191,6 +192,13 @@ impl Tap {
     }
 }
 
+impl Store {
+    fn set_tap(&mut self, tap: Option<Tap>) {
+        self.tap = tap.map(Box::new);
+        self.choose_effect_forms();
+    }
+}
+
 impl Stores {
     #[inline]
     pub(crate) fn redis_feed(&self) -> &RedisFeed {
@@ -216,7 +224,7 @@ impl Stores {
             feed.has_news.store(false, SeqCst);
             for id in env.all_shards() {
                 let segment = Segment::default();
-                self.get(id).tap = Some(Box::new(Tap {
+                self.get(id).set_tap(Some(Tap {
                     generation,
                     segment,
                     now,
@@ -237,14 +245,20 @@ impl Stores {
     pub(super) fn tap_staged(&mut self, id: ShardId) {
         let generation = self.redis_feed().generation();
         let store = self.get(id);
-        store.tap.take_if(|tap| tap.generation != generation);
+        if store
+            .tap
+            .as_ref()
+            .is_some_and(|tap| tap.generation != generation)
+        {
+            store.set_tap(None);
+        }
         let (Some(tap), true) = (&mut store.tap, store.log.has_staged()) else {
             return;
         };
         let effects: Requests<'_> = store.log.staged();
         effects.for_each(|effect| tap.take(effect));
         if tap.segment.len_bytes() > UNCUT_BYTES {
-            store.tap = None;
+            store.set_tap(None);
             self.redis_feed().close(TOO_MUCH);
         } else {
             self.note_redis_news();

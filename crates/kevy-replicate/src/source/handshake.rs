@@ -236,6 +236,7 @@ impl Source {
         slot.attach(link, continues, handshake.port);
         let capabilities = self.links.get(&link).map(|open| open.capabilities);
         slot.is_outside = capabilities.is_some_and(|of| of.members);
+        slot.needs_values = capabilities.is_none_or(|of| !of.derive);
         slot.member = capabilities.and_then(|of| of.member);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);

@@ -112,7 +112,7 @@ pub enum SourceEvent {
         /// How many entries are discarded.
         discarded: u64,
     },
-    /// A replica was too slow: it needs entries that are no longer kept, and gets a snapshot.
+    /// A replica needs entries that are no longer kept, or that it cannot apply, and gets a snapshot.
     FellOut {
         /// The replica's name.
         replica: String,
@@ -181,7 +181,7 @@ impl fmt::Display for SourceEvent {
                 lag_entries,
             } => write!(
                 f,
-                "Replica {replica} is {lag_entries} entries behind, more than the backlog holds; starting a full sync"
+                "Replica {replica} is {lag_entries} entries behind, and the backlog cannot supply them; starting a full sync"
             ),
             Self::SnapshotOutrun { replica, .. } => write!(
                 f,

@@ -21,6 +21,8 @@ pub(super) struct Slot {
     port: Option<u16>,
     /// It has said that it is no member of a cluster.
     pub(super) is_outside: bool,
+    /// It cannot apply effects that compute a key from others.
+    pub(super) needs_values: bool,
     /// Its name as one, unless its release does not say it.
     pub(super) member: Option<NodeId>,
     full_syncs: u64,
@@ -112,6 +114,12 @@ impl Source {
                 partial_syncs: slot.partial_syncs,
             }
         })
+    }
+
+    /// Whether a replica that is connected, or was so lately, cannot apply effects that compute a key from others.
+    #[doc(hidden)]
+    pub fn needs_values(&self) -> bool {
+        self.slots.values().any(|slot| slot.needs_values)
     }
 
     /// The connected replicas that follow the stream.

@@ -1,12 +1,13 @@
 //! Full synchronization: the owner hands over a snapshot in chunks while the log goes on.
 
-use super::link::{CloseReason, LinkId, LinkState};
+use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::slot::Slot;
 use super::{Source, SourceEvent};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::replication::{
     MAX_CHUNK_BYTES, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
 };
+use std::collections::BTreeMap;
 
 /// How much of a snapshot may wait for a connection to take it.
 pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
@@ -180,14 +181,8 @@ impl Source {
             let name = || link.replica.clone().unwrap_or_default();
             let event = match &link.state {
                 LinkState::Live if link.next < first => {
-                    let replica = name();
                     link.is_suspect = true;
-                    let slot = self.slots.get_mut(&replica);
-                    slot.into_iter().for_each(Slot::begin_full_sync);
-                    SourceEvent::FellOut {
-                        replica,
-                        lag_entries: next_offset - link.next,
-                    }
+                    fall_out(link, &mut self.slots, next_offset)
                 }
                 LinkState::Loading { offset, .. } if offset + 1 < first => {
                     link.snapshot_attempts += 1;
@@ -208,5 +203,23 @@ impl Source {
         }
         let ids = outrun.into_iter();
         ids.for_each(|id| self.close(id, CloseReason::SnapshotsOutrun));
+    }
+}
+
+/// Sends a live replica back to wait for a snapshot.
+pub(super) fn fall_out(
+    link: &mut Link,
+    slots: &mut BTreeMap<String, Slot>,
+    next_offset: u64,
+) -> SourceEvent {
+    let replica = link.replica.clone().unwrap_or_default();
+    slots
+        .get_mut(&replica)
+        .into_iter()
+        .for_each(Slot::begin_full_sync);
+    link.state = LinkState::Waiting { announced: false };
+    SourceEvent::FellOut {
+        replica,
+        lag_entries: next_offset - link.next,
     }
 }

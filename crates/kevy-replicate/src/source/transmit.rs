@@ -2,8 +2,9 @@
 
 use super::Source;
 use super::link::{LinkId, LinkState};
+use super::snapshot::fall_out;
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::without_labels;
+use kevy_proto::log::{needs_other_keys, without_labels};
 use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, push_ping};
 
 /// The most bytes that small entries are gathered into.
@@ -102,6 +103,12 @@ impl Source {
                 debug_assert!(false, "a live connection lacks an entry");
                 break;
             };
+            if !link.capabilities.derive && needs_other_keys(&entry.payload) {
+                // The entry was written before this replica was known. The snapshot replaces what is in the batch.
+                let event = fall_out(link, &mut self.slots, self.backlog.last_offset() + 1);
+                self.events.push_back(event);
+                return self.refill(id, room);
+            }
             let unlabelled = if link.capabilities.labels {
                 None
             } else {

@@ -70,7 +70,8 @@ pub(super) fn store_found(
         let score = unit_metres.map_or(place.score, |metres| place.distance_m / metres);
         result.add(&place.member, score, |_, new| new);
     }
-    let count = store(cx, key, result.into_set(), event);
+    // The result is logged, because another version of the math library may find other places.
+    let count = store(cx, key, result.into_set(), event, None);
     cx.reply.length(count);
 }
 

@@ -3,7 +3,7 @@
 use super::row;
 use crate::commands::columns::COUNTED_KEYS;
 use crate::commands::is_option;
-use crate::keyspace::Entry;
+use crate::keyspace::{Derivation, Entry, Reads};
 use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
 use crate::{Command, Context, Effects, EventClasses, Keyspace};
@@ -94,6 +94,14 @@ impl Combination {
             Self::Difference => "sdiffstore",
         }
     }
+
+    fn reads(self) -> Reads {
+        match self {
+            Self::Intersection => Reads::Smallest,
+            Self::Union => Reads::All,
+            Self::Difference => Reads::First,
+        }
+    }
 }
 
 fn reply_combined(
@@ -126,10 +134,18 @@ fn store_combined(
     let combined = combine(&sets, combination, &limits);
     let before = cx.keyspace.is_live(destination, cx.now, cx.effects);
     let first = cx.effects.len();
-    if before {
-        cx.effects.emit(&[b"DEL", destination]);
+    let from = Derivation {
+        request: args,
+        inputs: args.skip(2),
+        reads: combination.reads(),
+    };
+    let result = (destination, combined.heap_bytes());
+    if !cx.keyspace.emit_derived(result, Some(from), cx.effects) {
+        if before {
+            cx.effects.emit(&[b"DEL", destination]);
+        }
+        combined.emit_rebuild(destination, cx.effects);
     }
-    combined.emit_rebuild(destination, cx.effects);
     cx.reply.length(combined.len());
     let now = cx
         .keyspace

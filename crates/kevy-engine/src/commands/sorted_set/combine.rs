@@ -4,6 +4,7 @@ use super::source::Source;
 use super::{reply_elements, store};
 use crate::commands::columns::{COUNTED_KEYS, DESTINATION_AND_COUNTED, in_group};
 use crate::commands::is_option;
+use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::sorted_set::Accumulator;
@@ -183,8 +184,17 @@ fn store_combined(
     };
     let limits = cx.keyspace.encoding_limits();
     let (inputs, options) = read(cx, args, form)?;
+    let from = Derivation {
+        request: args,
+        inputs: args.skip(form.count_at + 1).first(inputs.len()),
+        reads: match form.operation {
+            Operation::Union => Reads::All,
+            Operation::Intersection => Reads::Smallest,
+            Operation::Difference => Reads::First,
+        },
+    };
     let result = combine(form.operation, inputs, options.aggregate, &limits).into_set();
-    let count = store(cx, args.at(1), result, name);
+    let count = store(cx, args.at(1), result, name, Some(from));
     cx.reply.length(count);
     Ok(())
 }

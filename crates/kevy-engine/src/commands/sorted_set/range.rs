@@ -4,6 +4,7 @@ use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use super::{reply_elements, store};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
+use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::SortedSet;
 use crate::{Command, Context};
@@ -172,15 +173,33 @@ fn zrangestore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let request = Request::parse(args, form)?;
     let limits = cx.keyspace.encoding_limits();
     let set: Option<&SortedSet> = cx.keyspace.collection(args.at(2), cx.now, cx.effects)?;
+    // Among different scores, what a search by members finds depends on the encoding.
+    let is_defined =
+        !matches!(request.bounds, Bounds::Members(_)) || set.is_some_and(has_one_score);
     let mut result = SortedSet::default();
     if let Some(set) = set {
         for (member, score) in set.range(request.ranks(set), request.reverse) {
             result.set(member, score, &limits);
         }
     }
-    let count = store(cx, args.at(1), result, "zrangestore");
+    let from = Derivation {
+        request: args,
+        inputs: args.skip(2).first(1),
+        reads: Reads::Result,
+    };
+    let from = is_defined.then_some(from);
+    let count = store(cx, args.at(1), result, "zrangestore", from);
     cx.reply.length(count);
     Ok(())
+}
+
+fn has_one_score(set: &SortedSet) -> bool {
+    let end = |reverse| {
+        set.range(0..set.len(), reverse)
+            .next()
+            .map(|(_, score)| score)
+    };
+    end(false) == end(true)
 }
 
 /// A range as a whole.

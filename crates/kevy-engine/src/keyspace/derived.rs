@@ -1,0 +1,115 @@
+//! Logs the request that computes a large value from other keys, in place of the value.
+//!
+//! Whoever applies such an effect runs the request again. So only requests qualify whose result follows from the contents of their
+//! inputs alone: not from a hash seed, an encoding, a setting or a math library. That result must never change in a later release.
+
+use super::{Entry, ExpiryMode, Keyspace, RenameByName};
+use crate::Effects;
+use kevy_proto::log::DERIVE;
+use kevy_proto::resp::Args;
+
+/// A smaller result is logged as it is. That costs little more space, and nobody has to compute it again.
+const LEAST_RESULT_BYTES: usize = 512;
+
+/// A keyspace's part in derived effects.
+#[derive(Debug, Default)]
+pub(super) struct Deriving {
+    is_allowed: bool,
+    /// How many bytes of keys a replay has to read for the derived effects since this was last taken.
+    read_bytes: u64,
+}
+
+/// A request that computes a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Derivation<'a> {
+    pub(crate) request: Args<'a>,
+    /// The keys that the request reads.
+    pub(crate) inputs: Args<'a>,
+    pub(crate) reads: Reads,
+}
+
+/// How much of its inputs a request reads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reads {
+    All,
+    /// It looks the elements of the smallest input up in the others.
+    Smallest,
+    /// It looks the elements of the first input up in the others.
+    First,
+    /// It reads only what it stores.
+    Result,
+}
+
+impl Keyspace {
+    /// Chooses whether effects may compute their key from other keys of this partition. Whoever applies them must hold all of its keys.
+    #[doc(hidden)]
+    pub fn allow_derived_effects(&mut self, is_allowed: bool) {
+        self.deriving.is_allowed = is_allowed;
+    }
+
+    /// Takes the number of bytes that a replay has to read for the derived effects that were emitted or applied here.
+    #[doc(hidden)]
+    pub fn take_derived_bytes(&mut self) -> u64 {
+        core::mem::take(&mut self.deriving.read_bytes)
+    }
+
+    /// Whether effects may give `key` a value of `bytes` by naming its `inputs`.
+    pub(super) fn may_derive<'a>(
+        &self,
+        key: &[u8],
+        bytes: usize,
+        mut inputs: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
+        // An expired input that is only hidden here would count in a replay.
+        self.deriving.is_allowed
+            && self.expiry_mode != ExpiryMode::Hide
+            && self.is_worth_deriving(bytes)
+            && (self.rename_by_name == RenameByName::Always
+                || inputs.all(|input| self.is_within_partition(input, key)))
+    }
+
+    fn is_worth_deriving(&self, bytes: usize) -> bool {
+        bytes >= LEAST_RESULT_BYTES.min(self.large_value_bytes)
+    }
+
+    /// Whether a result of `bytes` for `key` is to be logged as its request. The inputs have been looked up, so the removal of those
+    /// that had expired is logged already.
+    pub(crate) fn derives(&mut self, key: &[u8], bytes: usize, from: Derivation<'_>) -> bool {
+        let derives = self.may_derive(key, bytes, from.inputs.iter());
+        // A replica's log has the requests that it applies, and a recovered log keeps them.
+        let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
+        if derives || is_replayed {
+            self.deriving.read_bytes += self.bytes_read_by(from).max(bytes) as u64;
+        }
+        derives
+    }
+
+    /// Emits the request if [`Keyspace::derives`] says so. Otherwise the caller has to emit the result.
+    pub(crate) fn emit_derived(
+        &mut self,
+        (key, bytes): (&[u8], usize),
+        from: Option<Derivation<'_>>,
+        effects: &mut Effects,
+    ) -> bool {
+        let from = from.filter(|from| self.derives(key, bytes, *from));
+        from.inspect(|from| from.emit(key, effects)).is_some()
+    }
+
+    fn bytes_read_by(&self, derivation: Derivation<'_>) -> usize {
+        let size = |key| self.held(key).map_or(0, Entry::memory_bytes);
+        let sizes = || derivation.inputs.iter().map(size);
+        let most = match derivation.reads {
+            Reads::All => None,
+            Reads::Smallest => sizes().min(),
+            Reads::First => sizes().next(),
+            Reads::Result => Some(0),
+        };
+        sizes().map(|size| size.min(most.unwrap_or(size))).sum()
+    }
+}
+
+impl Derivation<'_> {
+    pub(crate) fn emit(&self, key: &[u8], effects: &mut Effects) {
+        effects.emit_with_tail(&[DERIVE, key], self.request.iter());
+    }
+}

@@ -1,0 +1,44 @@
+//! Chooses whether effects state values or name the keys that those come from. That depends on who reads the effects.
+
+use super::Store;
+use kevy_config::Settings;
+use kevy_engine::keyspace::RenameByName;
+
+/// Who reads a store's effects, besides its own log and a Redis.
+#[derive(Debug, Default)]
+pub(super) struct EffectForms {
+    /// Followers of scopes, which select effects key by key.
+    has_scopes: bool,
+    /// Replicas may connect at any time.
+    replicates: bool,
+    /// A replica that keeps the keys of this store apart, such as an embedded one, or one of an earlier release.
+    needs_values: bool,
+}
+
+impl EffectForms {
+    pub(super) fn configure(&mut self, settings: &Settings) {
+        (self.has_scopes, self.replicates) = (settings.has_scopes(), settings.replicates());
+    }
+}
+
+impl Store {
+    /// Says whether a replica cannot apply effects that compute a key from others.
+    pub(crate) fn set_needs_values(&mut self, needs_values: bool) {
+        self.forms.needs_values = needs_values;
+        self.choose_effect_forms();
+    }
+
+    pub(super) fn choose_effect_forms(&mut self) {
+        let forms = &self.forms;
+        self.keyspace.set_rename_by_name(if forms.has_scopes {
+            RenameByName::Never
+        } else if forms.replicates || forms.needs_values {
+            RenameByName::WithinSlot
+        } else {
+            RenameByName::WithinPartition
+        });
+        // A Redis may not know the request, or compute another result.
+        let needs_values = forms.has_scopes || forms.needs_values || self.tap.is_some();
+        self.keyspace.allow_derived_effects(!needs_values);
+    }
+}

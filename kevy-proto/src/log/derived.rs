@@ -1,0 +1,76 @@
+//! A derived effect logs the request that computes a key from other keys, in place of the result: `DERIVE key request`.
+//!
+//! It can be applied only to a keyspace that holds those other keys, so only replicas that ask for such effects get them.
+
+use super::{Entries, Entry, split_effect};
+use crate::resp::Args;
+use crate::slot::slot_of;
+
+/// The first word of a derived effect.
+#[doc(hidden)]
+pub const DERIVE: &[u8] = b"DERIVE";
+
+/// The request of a derived effect, which is given without its database.
+#[doc(hidden)]
+#[inline]
+pub fn derived_request(effect: Args<'_>) -> Option<Args<'_>> {
+    (effect.len() > 2 && effect.at(0) == DERIVE).then(|| effect.skip(2))
+}
+
+/// Whether an encoded entry reads keys that a reader may keep elsewhere, or not at all. Every reader keeps the two keys of a `RENAME`
+/// within one slot together.
+#[doc(hidden)]
+pub fn needs_other_keys(entry: &[u8]) -> bool {
+    let Some(Ok(Entry::Effects(effects) | Entry::Part(_, effects))) = Entries::of(entry).next()
+    else {
+        return false;
+    };
+    let mut needs = false;
+    effects.for_each(|effect| {
+        let (_, effect) = split_effect(effect);
+        needs |= match effect.at(0) {
+            b"RENAME" => slot_of(effect.at(1)) != slot_of(effect.at(2)),
+            name => name == DERIVE,
+        };
+    });
+    needs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::{key_of_effect, push_effects};
+    use crate::resp::RequestBuffer;
+    use bytes::BytesMut;
+
+    fn effect(line: &str) -> RequestBuffer {
+        RequestBuffer::from_slices(line.split(' ').map(str::as_bytes))
+    }
+
+    #[test]
+    fn a_derived_effect_names_its_key_before_its_request() {
+        let derived = effect("DERIVE to BITOP NOT to from");
+        assert_eq!(key_of_effect(derived.args()), Some(&b"to"[..]));
+        let request = derived_request(derived.args()).expect("it is derived");
+        assert!(request.iter().eq(effect("BITOP NOT to from").args().iter()));
+        for line in ["DERIVE", "DERIVE to", "SET DERIVE 1"] {
+            assert!(derived_request(effect(line).args()).is_none(), "{line}");
+        }
+    }
+
+    #[test]
+    fn derived_effects_and_renames_between_slots_need_other_keys() {
+        for (line, expected) in [
+            ("DERIVE {a}1 COPY {a}2 {a}1", true),
+            ("@3 DERIVE b COPY a b", true),
+            ("@3 RENAME a b", true),
+            ("RENAME {a}1 {a}2", false),
+            ("SET DERIVE 1", false),
+        ] {
+            let mut entry = BytesMut::new();
+            let effects = [effect("DEL b"), effect(line)];
+            push_effects(&mut entry, effects.iter().map(RequestBuffer::args));
+            assert_eq!(needs_other_keys(&entry), expected, "{line}");
+        }
+    }
+}
