@@ -233,6 +233,12 @@ impl Options {
         (has_collections && self.has_small_pieces).then_some(16)
     }
 
+    /// Whether the primary of replicas is a standalone server, which they follow over the port of its clients. In the first thousand
+    /// seeds it is not.
+    pub(crate) fn has_standalone_primary(&self) -> bool {
+        self.seed >= 1000 && self.seed % 7 == 3
+    }
+
     /// The database of the clients of several nodes.
     pub(crate) fn database(&self) -> u32 {
         if matches!(self.seed % 11, 4..=6) {

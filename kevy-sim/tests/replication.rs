@@ -24,6 +24,11 @@ fn replicas_are_what_their_primary_was_and_come_to_be_what_it_is() {
 }
 
 #[test]
+fn replicas_follow_a_standalone_server_over_the_port_of_its_clients() {
+    seeds::sweep(|number| replication(1004 + 7 * number), SEEDS / 5, &[]);
+}
+
+#[test]
 fn a_seed_gives_the_same_trace_every_time() {
     seeds::repeat(replication);
 }

@@ -28,6 +28,11 @@ impl Node {
         Self::start(threads, format!("role = \"primary\"\n{config}"))
     }
 
+    /// Starts a server without a role; `config` as for [`Node::primary`].
+    pub fn standalone(threads: u16, config: &str) -> Self {
+        Self::start(threads, config.into())
+    }
+
     /// Starts a replica of `primary`; `config` as for [`Node::primary`].
     pub fn replica_of(primary: &Self, config: &str) -> Self {
         Self::replica(primary.threads, primary.port_base(), config)

@@ -30,7 +30,7 @@ use crate::simulation::{Report, Run};
 use crate::swarm::Options;
 use crate::trace::Trace;
 use crate::turmoil_host::{
-    DiskFaults, MakeShard, Node, NodeClock, Sabotage, Seat, replication_port,
+    DiskFaults, MAIN_PORT, MakeShard, Node, NodeClock, Sabotage, Seat, replication_port,
 };
 use crate::world::{TaskSet, World, WorldConfig, sleep};
 use crate::{events, node_log};
@@ -273,13 +273,17 @@ fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
     options.seed = options.seed_of_node(number);
     options.disk = Some(play.options().disks[number]);
     let trace = Rc::new(context.trace.of_node(number as u8 + 1));
-    let make_shard = make_shard(number, run.sabotage);
+    let make_shard = make_shard(
+        number,
+        context.options.has_standalone_primary(),
+        run.sabotage,
+    );
     Node::new(context, Rc::new(options), trace, run.sabotage, make_shard)
 }
 
-fn make_shard(number: NodeNumber, sabotage: Option<Sabotage>) -> MakeShard {
+fn make_shard(number: NodeNumber, is_standalone: bool, sabotage: Option<Sabotage>) -> MakeShard {
     Rc::new(move |seat: Seat| {
-        let mut settings = settings(number, &seat.options);
+        let mut settings = settings(number, is_standalone, &seat.options);
         let policy = &mut settings.persistence.appendfsync;
         if sabotage == Some(Sabotage::LateSync) && *policy == AppendFsync::Everysec {
             *policy = AppendFsync::No;
@@ -295,17 +299,20 @@ fn make_shard(number: NodeNumber, sabotage: Option<Sabotage>) -> MakeShard {
     })
 }
 
-fn settings(number: NodeNumber, options: &Options) -> Settings {
+fn settings(number: NodeNumber, is_standalone: bool, options: &Options) -> Settings {
     let mut settings = options.settings();
     if let Some(replication) = &options.replication {
         settings.replication.replication_buffer_size = replication.buffer_bytes;
     }
-    if number == 0 {
-        settings.replication.role = ReplicationRole::Primary;
-    } else {
+    if number > 0 {
         settings.replication.role = ReplicationRole::Replica;
-        let upstream = format!("{}:{}", NODES[0], replication_port(ShardId(0)));
-        settings.replication.upstream = Some(upstream);
+        settings.replication.upstream = Some(if is_standalone {
+            format!("redis://{}:{}", NODES[0], MAIN_PORT)
+        } else {
+            format!("{}:{}", NODES[0], replication_port(ShardId(0)))
+        });
+    } else if !is_standalone {
+        settings.replication.role = ReplicationRole::Primary;
     }
     settings
 }

@@ -1,5 +1,7 @@
 //! What one shard of a simulated node sees of the world.
 
+mod storage;
+
 use super::Process;
 use super::connecting;
 use super::connection::Connection;
@@ -12,10 +14,9 @@ use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use bytes::{Buf, BytesMut};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, Disk, Door, Event, KeepAlive, Load, Mesh, Patience, Received, Sent, Slot, Spread,
-    Storage, Transport,
+    Clock, Door, Event, KeepAlive, Load, Mesh, Patience, Peer, Received, Sent, Slot, Spread,
+    Transport,
 };
-use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use kevy_node::message::Message;
 use kevy_node::shard::Injection;
 use kevy_proto::election::decode_frame;
@@ -169,6 +170,26 @@ impl ShardHost {
         self.process.inboxes[self.shard.index()].table.borrow_mut()
     }
 
+    /// Gives a connection to a shard, where it may have another `door`. Returns its slot there.
+    fn carry(&self, slot: Slot, to: ShardId, door: Option<Door>) -> Option<Slot> {
+        let inbox = &self.process.inboxes[to.index()];
+        if inbox.table.borrow().is_closed() {
+            return None;
+        }
+        let mut entry = self.table().remove(slot)?;
+        entry.door = door.unwrap_or(entry.door);
+        let new_slot = inbox.table.borrow_mut().insert(|new_slot| {
+            entry.connection.move_to(Rc::clone(inbox), new_slot);
+            entry
+        });
+        // The trace shows a move as the end on one shard and the beginning on the other.
+        let (shard, slot) = (self.shard.0, slot.0);
+        self.record(trace::Event::Closed { shard, slot });
+        let (shard, slot) = (to.0, new_slot.0);
+        self.record(trace::Event::Connected { shard, slot });
+        Some(new_slot)
+    }
+
     fn note_traffic(&mut self, slot: Slot) {
         if let Some(mover) = &mut self.mover {
             mover.note_traffic(slot);
@@ -210,68 +231,6 @@ impl ShardHost {
         {
             look(&entry.ending.join(bytes));
         }
-    }
-}
-
-impl Storage for ShardHost {
-    /// Half of these writes go back to their owner, where they may be slow, fail or be torn.
-    fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
-        let (Some(disk), DiskAction::Write { offset, bytes }) =
-            (&self.process.disk, &operation.action)
-        else {
-            return false;
-        };
-        let is_written =
-            self.rng.below(2) == 0 && disk.write_at_once(&operation.file, *offset, bytes);
-        if is_written {
-            self.record(trace::Event::Disk {
-                shard: owner.0,
-                what: action_name(&operation.action),
-            });
-        }
-        is_written
-    }
-
-    fn start(&mut self, operation: DiskOperation) {
-        let DiskOperation { task, file, action } = operation;
-        let Some(mut disk) = self.process.disk.clone() else {
-            return;
-        };
-        if task == DiskTask::Load {
-            // A node that cannot read its files does not start, which is right and teaches nothing.
-            disk = disk.reliable();
-        }
-        let shard = self.shard.0;
-        self.record(trace::Event::Disk {
-            shard,
-            what: action_name(&action),
-        });
-        let process = Rc::clone(&self.process);
-        spawn(async move {
-            let is_replaced = matches!(action, DiskAction::Replace(_));
-            let result = disk.perform(&file, action).await;
-            if let (true, true, Some(look)) =
-                (is_replaced, result.is_ok(), &process.hooks.on_replaced)
-            {
-                look(&file, &disk);
-            }
-            if result.is_err() {
-                process.marks.meet(Mark::DiskFailed);
-            }
-            process.inboxes[usize::from(shard)].report(Event::Disk { task, result });
-        });
-    }
-}
-
-fn action_name(action: &DiskAction) -> &'static str {
-    match action {
-        DiskAction::Write { .. } => "write",
-        DiskAction::Sync => "sync",
-        DiskAction::Replace(_) => "replace",
-        DiskAction::Cut { .. } => "cut",
-        DiskAction::Remove => "remove",
-        DiskAction::Rename { .. } => "rename",
-        DiskAction::Read { .. } => "read",
     }
 }
 
@@ -410,22 +369,19 @@ impl Transport for ShardHost {
 
     fn move_connection(&mut self, slot: Slot) -> Option<(ShardId, Slot)> {
         let to = ShardId((self.mover.as_mut()?).destination(self.process.options.accept_shards));
-        let inbox = &self.process.inboxes[to.index()];
-        if to == self.shard || inbox.table.borrow().is_closed() {
+        if to == self.shard {
             return None;
         }
-        let entry = self.table().remove(slot)?;
-        let new_slot = inbox.table.borrow_mut().insert(|new_slot| {
-            entry.connection.move_to(Rc::clone(inbox), new_slot);
-            entry
-        });
+        let new_slot = self.carry(slot, to, None)?;
         self.process.marks.note_move();
-        // The trace shows a move as the end on one shard and the beginning on the other.
-        let (shard, slot) = (self.shard.0, slot.0);
-        self.record(trace::Event::Closed { shard, slot });
-        let (shard, slot) = (to.0, new_slot.0);
-        self.record(trace::Event::Connected { shard, slot });
         Some((to, new_slot))
+    }
+
+    fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
+        match self.carry(slot, to, Some(peer.door)) {
+            Some(slot) => self.process.inboxes[to.index()].report(Event::Connected { slot, peer }),
+            None => self.close(slot),
+        }
     }
 
     fn connect(&mut self, number: u64, address: &str) {

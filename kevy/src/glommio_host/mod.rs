@@ -48,7 +48,7 @@ use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
 use kevy_node::host::{
-    Clock, Event, FitClients, Load, Mesh, Patience, ProxySync, Received, Sent, Slot, Spread,
+    Clock, Event, FitClients, Load, Mesh, Patience, Peer, ProxySync, Received, Sent, Slot, Spread,
     Storage, Transport,
 };
 use kevy_node::log::DiskOperation;
@@ -59,7 +59,7 @@ use listener::Listener;
 use mesh::MeshPort;
 use mio::Poll;
 use moderation::Moderation;
-use network::{ConnectionCount, Incoming, Network};
+use network::{Arrival, ConnectionCount, Incoming, Network};
 use pinning::Pinning;
 use runtime::Runtime;
 use rustix::process::{Resource, getrlimit};
@@ -87,6 +87,8 @@ pub(crate) struct HostParts {
     pub(crate) count: ConnectionCount,
     /// Set if it is a shard that accepts.
     pub(crate) balancer: Option<Balancer<Incoming>>,
+    /// Carries the links of replicas between all shards.
+    pub(crate) links: Balancer<Arrival>,
     /// Where the shard publishes its load.
     pub(crate) gauge: Gauge,
     /// The core to which the shard is pinned while nobody else wants it.
@@ -169,6 +171,7 @@ impl GlommioHost {
                 parts.poll,
                 parts.listeners,
                 (parts.count, parts.balancer),
+                parts.links,
                 connecting,
                 parts.mesh.shards(),
             )?,
@@ -231,6 +234,10 @@ impl Transport for GlommioHost {
         if let Some((socket, unread)) = self.network.detach(slot) {
             keep_alive::spawn(socket, link, unread);
         }
+    }
+
+    fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
+        self.network.pass_on(slot, to, peer);
     }
 
     fn close_at_exit(&mut self, slot: Slot) {

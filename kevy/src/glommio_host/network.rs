@@ -112,6 +112,8 @@ pub(crate) struct Network {
     /// Read short although the stream has ended.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
+    /// Carries the links of replicas to their shards, also to those that accept no clients.
+    links: Balancer<Arrival>,
     balancer: Option<Balancer<Incoming>>,
     /// What happened while no events were collected.
     unreported: Vec<Event>,
@@ -133,6 +135,7 @@ impl Network {
         poll: Poll,
         listeners: Vec<Listener>,
         (count, balancer): (ConnectionCount, Option<Balancer<Incoming>>),
+        links: Balancer<Arrival>,
         connecting: Connecting,
         shards: usize,
     ) -> io::Result<Self> {
@@ -152,6 +155,7 @@ impl Network {
             closed: Vec::new(),
             unread_ends: Vec::new(),
             count,
+            links,
             balancer,
             unreported: Vec::new(),
             leaving: Vec::new(),

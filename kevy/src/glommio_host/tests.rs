@@ -43,6 +43,7 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
             poll,
             listeners,
             count: count.clone(),
+            links: Balancer::for_shards([mesh.bell()].into_iter()).remove(0),
             balancer: None,
             tcp_keepalive: 300,
             mesh,

@@ -58,6 +58,7 @@ pub(super) fn seats(
     let accepting = usize::from(settings.accepting_shards());
     let bells = ports.iter().take(accepting).map(MeshPort::bell);
     let mut balancers = Balancer::for_shards(bells).into_iter();
+    let links = Balancer::for_shards(ports.iter().map(MeshPort::bell));
     let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
     let mut seats = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
@@ -65,8 +66,8 @@ pub(super) fn seats(
         branch: u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64()),
         held_bytes: None,
     };
-    let ends = ports.into_iter().zip(gauges).zip(polls);
-    for ((id, ((mesh, gauge), poll)), listeners) in (0..).zip(ends).zip(listeners) {
+    let ends = ports.into_iter().zip(gauges).zip(polls).zip(links);
+    for ((id, (((mesh, gauge), poll), links)), listeners) in (0..).zip(ends).zip(listeners) {
         seats.push(Seat {
             parts: HostParts {
                 runtime: common.runtime,
@@ -74,6 +75,7 @@ pub(super) fn seats(
                 listeners,
                 count: count.clone(),
                 balancer: balancers.next(),
+                links,
                 gauge,
                 core: plan.core(id.into()),
                 cores: plan.capacity().0.len(),

@@ -14,4 +14,5 @@ mod publications;
 mod refusals;
 mod renames;
 mod resync;
+mod standalone;
 mod waiting;

@@ -71,6 +71,8 @@ pub(crate) struct Sockets {
     /// The connection that has sent `SHUTDOWN`.
     stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
+    /// Those of them that stay open as links of replicas, each with its new shard.
+    passed: Vec<(Slot, ShardId, Peer)>,
     readable: VecDeque<Slot>,
     /// The same, to be looked up.
     is_readable: BTreeSet<u32>,
@@ -85,6 +87,19 @@ impl Sockets {
 
     pub(crate) fn close(&mut self, slot: Slot) {
         self.to_close.push_back(slot);
+    }
+
+    /// A client's connection that is about to be closed goes to shard `to` instead, as a link of a replica.
+    pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
+        let door = Door::Replication;
+        self.passed.push((slot, to, Peer { door, ..peer }));
+    }
+
+    /// Where a connection that ends here goes on, if it does.
+    pub(crate) fn take_passed(&mut self, slot: Slot) -> Option<(ShardId, Peer)> {
+        let at = self.passed.iter().position(|(of, ..)| *of == slot)?;
+        let (_, to, peer) = self.passed.swap_remove(at);
+        Some((to, peer))
     }
 
     pub(crate) fn note_stopper(&mut self, slot: Slot) {

@@ -11,6 +11,7 @@ use crate::base::{Peer, Slot};
 use crate::store::{DatabaseKey, Dependencies, ScopeSet};
 use bytes::BytesMut;
 use kevy_proto::ids::ConnectionId;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Limits, RequestBuffer, RespVersion};
 use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeSet;
@@ -146,6 +147,8 @@ pub(crate) struct SyncWish {
     pub(crate) is_sending: bool,
     /// It has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,
+    /// It is a replica of kevy, and its connection goes to this shard when the session ends.
+    pub(crate) stream: Option<ShardId>,
     /// Where its own clients connect. Without a host: the address of this connection.
     pub(crate) port: u16,
     pub(crate) host: Option<Box<str>>,

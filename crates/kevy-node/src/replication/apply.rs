@@ -1,6 +1,6 @@
 //! A replica's side of the stream: what its sink wants done.
 
-use super::config::share;
+use super::config::followed_stream;
 use super::events::Event;
 use super::node::NodeMessage;
 use super::{Context, Replication, Role};
@@ -9,7 +9,6 @@ use crate::durability::Log;
 use crate::store::{Dependencies, Waiting, key_of};
 use kevy_engine::keyspace::{ExpiryMode, Keyspace, is_full_piece, is_hidden_piece};
 use kevy_log::{Effect, Replayer, changes_libraries};
-use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Requests, push_encoded_effects, split_effect};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
@@ -61,11 +60,14 @@ impl Replication {
         cx.env.emit(NodeEvent::Sink(&effect));
         match effect {
             SinkEffect::Connect(link) => {
-                let shard = share(cx.env).map_or(cx.env.id(), |_| ShardId(0));
                 if let Role::Replica(following) = &self.role
                     && let Some(upstream) = &following.upstream
                 {
-                    let address = upstream.address_of(shard);
+                    let address = if following.is_client_port {
+                        upstream.to_string()
+                    } else {
+                        upstream.address_of(followed_stream(cx.env))
+                    };
                     self.connect(link, address);
                 }
             }

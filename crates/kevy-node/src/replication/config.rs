@@ -111,6 +111,11 @@ pub(super) fn share(env: &Env) -> Option<Share> {
     })
 }
 
+/// The shard of the primary whose stream this shard reads.
+pub(super) fn followed_stream(env: &Env) -> ShardId {
+    share(env).map_or(env.id(), |_| ShardId(0))
+}
+
 /// The only member with this host. Members that share one cannot get each other's address.
 pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
     let membership = env.membership()?;

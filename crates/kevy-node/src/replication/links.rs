@@ -1,7 +1,8 @@
 //! Connections of replication: which socket belongs to which machine, and what waits to be sent.
 
 use super::asking::QUESTION;
-use super::config::member_at;
+use super::client_port::Preamble;
+use super::config::{followed_stream, member_at};
 use super::discovery::is_probe;
 use super::redis::Redis;
 use super::{Replication, Role};
@@ -38,6 +39,8 @@ struct Link {
     end: End,
     /// Being sent.
     output: Bytes,
+    /// The sink sends nothing before this is over.
+    preamble: Preamble,
     awaits_writable: bool,
     is_announced: bool,
     /// Bytes may have come that were not welcome.
@@ -89,7 +92,7 @@ pub fn needs_fresh_address(number: u64) -> bool {
 impl Link {
     /// Fetches what is to be sent next, if nothing waits for that.
     fn refill(&mut self, source: &mut Source, role: &mut Role, mut psync: Option<&mut Psync>) {
-        while self.output.is_empty() {
+        while self.output.is_empty() && self.preamble.is_over() {
             let next = match (self.end, &mut *role) {
                 (End::Replica(id), _) => source.poll_transmit(id, ROOM_BYTES),
                 (End::Primary(_), _) if let Some(psync) = &mut psync => psync.poll_transmit(),
@@ -171,7 +174,7 @@ impl Replication {
     /// A connection was made, by a replica or to the primary.
     pub(crate) fn link_connected(&mut self, env: &mut Env, slot: Slot, peer: &Peer) {
         let now = env.now().monotonic;
-        let mut output = Bytes::new();
+        let (mut preamble, mut output) = (Preamble::default(), Bytes::new());
         if let Door::Upstream(number) = peer.door
             && let Some(request) = self.question_of(number)
         {
@@ -213,6 +216,9 @@ impl Replication {
                     env.followed().addressee
                 });
                 following.sink.handle_connected(id, now);
+                if following.is_client_port {
+                    (preamble, output) = Preamble::begin(followed_stream(env));
+                }
             }
             (End::Question(_) | End::Probe(_), _) => {}
             (End::Primary(_), _) => return env.sockets().close(slot),
@@ -220,6 +226,7 @@ impl Replication {
         let link = Link {
             end,
             output,
+            preamble,
             awaits_writable: false,
             is_announced: false,
             is_unread: false,
@@ -231,9 +238,10 @@ impl Replication {
     /// Bytes came over a connection of replication.
     pub(crate) fn link_bytes(&mut self, env: &mut Env, slot: Slot, bytes: &[u8]) {
         let now = env.now().monotonic;
-        let Some(link) = self.links.by_slot.get(&slot) else {
+        let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return;
         };
+        let bytes = link.preamble.strip(bytes);
         match (link.end, &mut self.role) {
             (End::Replica(id), _) => self.source.handle_bytes(id, bytes, now),
             (End::Primary(id), _)
@@ -354,7 +362,9 @@ impl Replication {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {
                 End::Replica(id) => self.source.has_output(id),
-                End::Primary(_) => self.sink().is_some_and(Sink::has_output),
+                End::Primary(_) => {
+                    link.preamble.is_over() && self.sink().is_some_and(Sink::has_output)
+                }
                 End::Question(_) | End::Probe(_) => false,
             };
             !link.awaits_writable && (has_more || !link.output.is_empty())

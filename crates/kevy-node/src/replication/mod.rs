@@ -15,6 +15,7 @@
 mod apply;
 mod asking;
 mod change;
+mod client_port;
 mod config;
 mod cut_over;
 mod cuts;
@@ -177,6 +178,8 @@ pub(crate) struct SharedStreams {
     pub(crate) redis: SharedRedis,
     pub(crate) discards: SharedDiscards,
     cuts: CachePadded<SharedCuts>,
+    /// The server that was identified last, if it streams over the port of its clients.
+    client_port: Mutex<Option<Upstream>>,
 }
 
 #[derive(Debug, Default)]
@@ -197,6 +200,7 @@ impl SharedStreams {
             redis: SharedRedis::default(),
             discards: SharedDiscards::default(),
             cuts: CachePadded::default(),
+            client_port: Mutex::default(),
         }
     }
 }
@@ -236,11 +240,17 @@ struct Following {
     sink: Sink,
     /// Whom it follows; nobody while none is elected.
     upstream: Option<Upstream>,
+    /// The port of `upstream` is that of its clients, and serves the streams of all shards.
+    is_client_port: bool,
 }
 
 impl Following {
     fn of_kevy(sink: Sink, upstream: Option<Upstream>) -> Box<Self> {
-        Box::new(Self { sink, upstream })
+        Box::new(Self {
+            sink,
+            upstream,
+            is_client_port: false,
+        })
     }
 }
 

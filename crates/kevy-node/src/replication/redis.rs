@@ -205,7 +205,8 @@ impl Replication {
 
     /// The `upstream` setting with which a new process follows the same server.
     pub(crate) fn upstream_setting(&self) -> Option<String> {
-        let scheme = self.follows_redis().then_some(CLIENT_PORT_SCHEME);
+        let is_client_port = self.follows_redis() || self.following()?.is_client_port;
+        let scheme = is_client_port.then_some(CLIENT_PORT_SCHEME);
         Some(format!("{}{}", scheme.unwrap_or(""), self.upstream()?))
     }
 

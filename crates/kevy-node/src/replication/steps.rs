@@ -93,6 +93,7 @@ impl Replication {
         self.leave_redis(env);
         self.fence = None;
         self.hold.take_if(|hold| *hold == Hold::Handover);
+        let is_client_port = self.is_client_port(&upstream);
         self.source.follow(Some(upstream.to_string()));
         if let Role::Replica(following) = &mut self.role {
             if anew {
@@ -103,13 +104,16 @@ impl Replication {
             }
             following.sink.set_aim(aim);
             following.sink.retarget(now);
-            following.upstream = Some(upstream);
+            (following.upstream, following.is_client_port) = (Some(upstream), is_client_port);
             return;
         }
         let mut sink = new_sink(env, self.position());
         sink.set_aim(aim);
-        let upstream = Some(upstream);
-        self.role = Role::Replica(Following::of_kevy(sink, upstream));
+        self.role = Role::Replica(Box::new(Following {
+            sink,
+            upstream: Some(upstream),
+            is_client_port,
+        }));
     }
 
     /// Nothing changes here for the time being. What there is can be fetched by whoever was elected in `epoch`.

@@ -11,7 +11,12 @@ impl Shard {
         match control.0 {
             ControlMessage::Ask(id, request) => {
                 let answer = match request {
+                    ControlRequest::BeginStream => {
+                        self.ensure_replication();
+                        Answer::Done
+                    }
                     _ if self.env.id() != ShardId(0) => Answer::Done,
+                    ControlRequest::AdmitReplica => self.admit_replica(),
                     ControlRequest::Shutdown => return self.depart(Some((from, id))),
                     ControlRequest::AbortShutdown => self.abort_departure(),
                     ControlRequest::FailOver(timeout) => {

@@ -444,6 +444,8 @@ fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
         let links = shard.lifecycle.keep_alive_links.as_mut();
         if let Some(link) = links.and_then(|links| links.release(slot)) {
             host.borrow_mut().keep_alive(slot, link);
+        } else if let Some((to, peer)) = shard.env.sockets().take_passed(slot) {
+            host.borrow_mut().pass_on(slot, to, peer);
         } else if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
             // Whoever has sent `SHUTDOWN` takes the end of the connection for the end of the server, and may use its files next.
             host.borrow_mut().close_at_exit(slot);

@@ -153,6 +153,13 @@ pub trait Transport {
         self.close(slot);
     }
 
+    /// Takes the connection from the shard, and reports it to shard `to` as [`Event::Connected`] with `peer`. Nothing has arrived
+    /// on it that was not read. The slot is free from the next turn on. A host that closes it instead serves replicas only at their own ports.
+    #[doc(hidden)]
+    fn pass_on(&mut self, slot: Slot, _to: ShardId, _peer: Peer) {
+        self.close(slot);
+    }
+
     /// Takes the shard's load after each turn and within long ones, and appends the connections that are to move to another shard. Returns the spread if
     /// it has changed.
     #[doc(hidden)]

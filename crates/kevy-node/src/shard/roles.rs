@@ -6,7 +6,7 @@ use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::exec::{Answer, ControlMessage};
 use crate::group::NOT_PRIMARY;
-use crate::replication::{ELECTED, NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::replication::{ELECTED, LOADING, NodeMessage, Replication, RoleWish, ShardMessage};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
@@ -37,7 +37,7 @@ impl Shard {
     }
 
     /// A node that stood alone takes part from now on.
-    fn ensure_replication(&mut self) {
+    pub(super) fn ensure_replication(&mut self) {
         if self.replication.is_none() {
             self.own_store();
             let streams = Arc::clone(&self.shared.streams);
@@ -47,6 +47,18 @@ impl Shard {
                 )));
             }
         }
+    }
+
+    /// On shard 0: a replica has connected to the port of the clients. This shard decides, because it also switches the log.
+    pub(super) fn admit_replica(&mut self) -> Answer {
+        if self.durability.is_starting() {
+            return Answer::Failed(LOADING);
+        }
+        if let Some(refusal) = self.refusal_without_log() {
+            return Answer::Failed(ErrorReply::text(refusal));
+        }
+        self.ensure_replication();
+        Answer::Done
     }
 
     /// Once a turn, when all that came was handed in.
@@ -272,11 +284,8 @@ impl Shard {
     pub(super) fn change_role(&mut self, caller: Caller, wish: &RoleWish) {
         if self.durability.has_save_points(&self.env) {
             self.change_role_with_log(caller, wish);
-        } else if !self.durability.has_log() || self.durability.saves_dumps() {
-            self.refuse_caller(
-                caller,
-                "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)",
-            );
+        } else if let Some(refusal) = self.refusal_without_log() {
+            self.refuse_caller(caller, refusal);
         } else if self.env.has_scopes() {
             self.change_role_with_scopes(caller, wish);
         } else if matches!(wish, RoleWish::Follow { .. })

@@ -42,7 +42,7 @@ impl Login<'_> {
 /// What kind of server has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// A kevy whose replicas connect from this port on.
+    /// A kevy whose replicas connect from this port on. With 0 they connect to the port of its clients.
     Kevy(u16),
     /// A kevy that accepts no replicas.
     StandaloneKevy,
@@ -63,6 +63,8 @@ pub fn identify(reply: &[u8]) -> Identity {
     };
     if let Some(base) = field("listen_port_base").and_then(|base| base.parse().ok()) {
         Identity::Kevy(base)
+    } else if field("streams_on_client_port") == Some("1") {
+        Identity::Kevy(0)
     } else if field("kevy_version").is_some() {
         Identity::StandaloneKevy
     } else if field("redis_version").is_some() || REFUSALS.iter().any(|it| text.starts_with(it)) {
@@ -148,10 +150,9 @@ fn identified(reply: &[u8]) -> Result<Outcome, String> {
     match identify(reply) {
         Identity::Kevy(port_base) => Ok(Outcome::IsKevy(port_base)),
         Identity::Redis => Ok(Outcome::IsRedis),
-        Identity::StandaloneKevy => Err(
-            "it is a kevy that accepts no replicas: its [replication] role is \"standalone\""
-                .into(),
-        ),
+        Identity::StandaloneKevy => {
+            Err("it is a kevy that accepts no replicas: switch its log on, or upgrade it".into())
+        }
         Identity::Unknown => Err(format!("it answers INFO with {}", quoted(reply))),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::super::balance::{Assigned, Balancer};
 use super::{Arrival, Connection, Network};
-use kevy_node::host::{Event, Slot};
+use kevy_node::host::{Event, Peer, Slot};
 use kevy_proto::ids::ShardId;
 use mio::unix::SourceFd;
 use rustix::fd::AsRawFd;
@@ -148,6 +148,20 @@ impl Network {
         moved
     }
 
+    /// As [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If too many wait for that shard, the connection is closed.
+    pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
+        if let Some((socket, _)) = self.detach(slot) {
+            let counted = None;
+            self.links.send(to.index(), || {
+                Some(Arrival {
+                    socket,
+                    peer,
+                    counted,
+                })
+            });
+        }
+    }
+
     /// Hands an accepted client to the active shard with the fewest.
     pub(super) fn place(&mut self, arrival: Arrival, events: &mut Vec<Event>) {
         let Some(balancer) = &self.balancer else {
@@ -161,6 +175,9 @@ impl Network {
     /// Takes the connections that other shards have handed to this one.
     #[inline]
     pub(super) fn take_incoming(&mut self, events: &mut Vec<Event>) {
+        for (arrival, _) in self.links.take() {
+            self.register(arrival, None, events);
+        }
         let all = self.balancer.as_ref().map_or(Vec::new(), Balancer::take);
         for (incoming, assigned) in all {
             self.take_in(incoming, assigned, events);

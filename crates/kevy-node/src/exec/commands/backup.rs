@@ -1,6 +1,7 @@
 //! `REPLCONF`, `SYNC` as far as backups by `redis-cli` and `kevy backup` use it, and `PSYNC` for replicas of Redis.
 
 mod psync;
+mod stream;
 
 use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
 use crate::base::Door;
@@ -66,7 +67,15 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     .of(Kind::Exclusive),
 ];
 
-fn configure(_: &mut Shard, session: &mut Session, args: Args<'_>, out: &mut BytesMut) -> Answered {
+fn configure(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    out: &mut BytesMut,
+) -> Answered {
+    if args.len() == 3 && is(args.at(1), "stream") {
+        return stream::stream(shard, session, args.at(2));
+    }
     if args.len().is_multiple_of(2) {
         return Err(ErrorReply::Syntax);
     }

@@ -427,6 +427,13 @@ fn wait_for_token(
 }
 
 impl Shard {
+    /// The error for those who need the log to replicate, if it is off.
+    pub(crate) fn refusal_without_log(&self) -> Option<&'static str> {
+        let is_off = !(self.durability.has_log() || self.durability.is_starting())
+            || self.durability.saves_dumps();
+        is_off.then_some("ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)")
+    }
+
     /// The Redis and Valkey servers that follow this one.
     pub(crate) fn redis_replicas(&self) -> Vec<ReplicaReport> {
         self.stores.redis_feed().replicas(self.env.now().monotonic)

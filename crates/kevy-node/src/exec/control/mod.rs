@@ -56,6 +56,10 @@ pub(crate) enum ControlRequest {
     FailOver(Duration),
     SentinelFailover,
     Keep(KeepRequest),
+    /// A replica asks for a stream over the port of the clients.
+    AdmitReplica,
+    /// Shard 0 has admitted it. This one is for every shard.
+    BeginStream,
 }
 
 /// What shard 0 is to do with the data directory.

@@ -77,6 +77,16 @@ impl Shard {
                 None => reply.raw(success),
             }
         });
+        self.ask_control(session, request, finish);
+    }
+
+    /// As [`Shard::request_control`], with a reply that `finish` makes.
+    pub(in crate::exec) fn ask_control(
+        &mut self,
+        session: &mut Session,
+        request: ControlRequest,
+        finish: Finish,
+    ) {
         self.begin_question(session, Question::Control(request), finish);
     }
 

@@ -102,6 +102,9 @@ impl Shard {
             self.stop_asking(&session);
             self.cancel_forwarded_wait(&mut session);
             self.close_links_of(session.id);
+            if let Some(to) = session.sync.stream.filter(|_| session.is_drained()) {
+                self.env.sockets().pass_on(slot, to, session.peer.clone());
+            }
             self.env.sockets().close(slot);
         }
     }

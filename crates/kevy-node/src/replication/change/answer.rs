@@ -80,7 +80,9 @@ impl Replication {
             Identity::Kevy(_) | Identity::StandaloneKevy if env.elects() => {
                 return self.fail_change(&format!("{host}:{port} is a kevy, and {ELECTED}"));
             }
-            Identity::Kevy(port_base) => Next::Follow(upstream(port_base), Epoch(0)),
+            Identity::Kevy(port_base) => {
+                Next::Follow(self.upstream_of(upstream(*port), port_base), Epoch(0))
+            }
             Identity::Redis if !is_target => Next::FollowRedis(upstream(*port)),
             Identity::Unknown if let Some(error) = text.strip_prefix(b"-") => {
                 let error = String::from_utf8_lossy(error.trim_ascii_end());
@@ -88,7 +90,7 @@ impl Replication {
             }
             Identity::Redis | Identity::StandaloneKevy | Identity::Unknown => {
                 let why = format!(
-                    "{host}:{port} accepts no replicas. Give the client port of a kevy server whose [replication] role is not \"standalone\""
+                    "{host}:{port} accepts no replicas. Give the client port of a kevy server that has its log on (CONFIG SET appendonly yes). An earlier release also needs [replication] role = \"primary\""
                 );
                 return self.fail_change(&why);
             }

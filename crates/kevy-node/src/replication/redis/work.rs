@@ -5,7 +5,6 @@ use crate::base::Env;
 use crate::replication::change::{Next, Step};
 use crate::replication::discarding::redis_branch;
 use crate::replication::events::Event;
-use crate::replication::upstream::Upstream;
 use crate::replication::{Context, Replication};
 use crate::store::Dependencies;
 use kevy_log::DiskResult;
@@ -94,10 +93,7 @@ impl Replication {
             Effect::Disconnect(link) => self.close_upstream(env, link),
             Effect::IsKevy(_) if self.is_changing() => self.resume_following(env),
             Effect::IsKevy(port_base) => {
-                let upstream = Upstream {
-                    port_base,
-                    ..upstream
-                };
+                let upstream = self.upstream_of(upstream, port_base);
                 self.restart_discovery(env, Some(&upstream));
                 self.recall_members(env);
                 self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));

@@ -71,8 +71,8 @@ impl Shard {
             "ERR kevy does not take over by PSYNC FAILOVER: send it REPLICAOF NO ONE"
         } else if !session.sync.knows_mark || session.sync.omits_keys {
             "ERR PSYNC needs REPLCONF capa eof, and no filter"
-        } else if !self.durability.has_log() || self.durability.saves_dumps() {
-            "ERR replication needs the log ([persistence] aof = true, or CONFIG SET appendonly yes)"
+        } else if let Some(refusal) = self.refusal_without_log() {
+            refusal
         } else if self.env.has_scopes() {
             "ERR no member with [cluster] scopes writes all keys, so Redis cannot follow one: use kevy backup"
         } else if self.is_replica() || self.follows_redis() {

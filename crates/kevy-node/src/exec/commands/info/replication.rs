@@ -199,6 +199,8 @@ fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, St
         let base = shard.env.settings().replication_port_base();
         fields.push(("listen_port_base", base.to_string()));
     }
+    let has_log = shard.refusal_without_log().is_none();
+    fields.push(("streams_on_client_port", u8::from(has_log).to_string()));
     for (name, value) in reports.iter().flat_map(|report| report.election.clone()) {
         match fields.iter_mut().find(|(known, _)| *known == name) {
             Some((_, default)) => *default = value,

@@ -1,0 +1,87 @@
+//! Follows a kevy that has no ports for replicas, over the port of its clients.
+//!
+//! Each shard opens its connection with `REPLCONF STREAM <shard>`. The primary answers `+OK` and gives the connection to that shard,
+//! and the usual handshake follows. The replica sends nothing in between, so no bytes have to move with the connection.
+
+use super::Replication;
+use super::upstream::Upstream;
+use bytes::{Bytes, BytesMut};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::encode_request;
+
+const ACCEPTED: &[u8] = b"+OK\r\n";
+
+/// The part of the answer to `REPLCONF STREAM` that a connection still waits for.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Preamble(&'static [u8]);
+
+impl Preamble {
+    /// Returns the request for the stream of `shard`.
+    pub(super) fn begin(shard: ShardId) -> (Self, Bytes) {
+        let mut request = BytesMut::new();
+        let shard = shard.0.to_string();
+        encode_request(
+            [&b"REPLCONF"[..], b"STREAM", shard.as_bytes()],
+            &mut request,
+        );
+        (Self(ACCEPTED), request.freeze())
+    }
+
+    pub(super) fn is_over(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns what of the received `bytes` is for the sink. That takes an error for the refusal of its handshake.
+    pub(super) fn strip<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
+        let count = self.0.len().min(bytes.len());
+        if bytes[..count] != self.0[..count] {
+            *self = Self::default();
+            return bytes;
+        }
+        self.0 = &self.0[count..];
+        &bytes[count..]
+    }
+}
+
+impl Replication {
+    /// On shard 0: where to follow the kevy that serves clients at `server`, and has named this `port_base`.
+    pub(super) fn upstream_of(&self, server: Upstream, port_base: u16) -> Upstream {
+        let is_client_port = port_base == 0;
+        *self.shared.client_port.lock() = is_client_port.then(|| server.clone());
+        Upstream {
+            port_base: if is_client_port {
+                server.port_base
+            } else {
+                port_base
+            },
+            ..server
+        }
+    }
+
+    /// Whether [`Replication::upstream_of`] has last found that `upstream` streams over the port of its clients.
+    pub(super) fn is_client_port(&self, upstream: &Upstream) -> bool {
+        self.shared.client_port.lock().as_ref() == Some(upstream)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_is_stripped_however_it_is_split() {
+        let input = b"+OK\r\n+ACK";
+        for at in 0..=input.len() {
+            let (mut preamble, _) = Preamble::begin(ShardId(1));
+            let first = preamble.strip(&input[..at]);
+            assert_eq!(preamble.is_over(), at >= ACCEPTED.len());
+            assert_eq!([first, preamble.strip(&input[at..])].concat(), b"+ACK");
+        }
+    }
+
+    #[test]
+    fn an_error_reaches_the_sink() {
+        let (mut preamble, _) = Preamble::begin(ShardId(1));
+        assert_eq!(preamble.strip(b"-LOADING\r\n"), b"-LOADING\r\n");
+    }
+}

@@ -1,0 +1,72 @@
+//! Gives a shard's operations on files to the simulated disk.
+
+use super::ShardHost;
+use crate::marks::Mark;
+use crate::trace;
+use crate::world::spawn;
+use kevy_node::host::{Disk, Event, Storage};
+use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
+use kevy_proto::ids::ShardId;
+use std::rc::Rc;
+
+impl Storage for ShardHost {
+    /// Half of these writes go back to their owner, where they may be slow, fail or be torn.
+    fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
+        let (Some(disk), DiskAction::Write { offset, bytes }) =
+            (&self.process.disk, &operation.action)
+        else {
+            return false;
+        };
+        let is_written =
+            self.rng.below(2) == 0 && disk.write_at_once(&operation.file, *offset, bytes);
+        if is_written {
+            self.record(trace::Event::Disk {
+                shard: owner.0,
+                what: action_name(&operation.action),
+            });
+        }
+        is_written
+    }
+
+    fn start(&mut self, operation: DiskOperation) {
+        let DiskOperation { task, file, action } = operation;
+        let Some(mut disk) = self.process.disk.clone() else {
+            return;
+        };
+        if task == DiskTask::Load {
+            // A node that cannot read its files does not start, which is right and teaches nothing.
+            disk = disk.reliable();
+        }
+        let shard = self.shard.0;
+        self.record(trace::Event::Disk {
+            shard,
+            what: action_name(&action),
+        });
+        let process = Rc::clone(&self.process);
+        spawn(async move {
+            let is_replaced = matches!(action, DiskAction::Replace(_));
+            let result = disk.perform(&file, action).await;
+            if let (true, true, Some(look)) =
+                (is_replaced, result.is_ok(), &process.hooks.on_replaced)
+            {
+                look(&file, &disk);
+            }
+            if result.is_err() {
+                process.marks.meet(Mark::DiskFailed);
+            }
+            process.inboxes[usize::from(shard)].report(Event::Disk { task, result });
+        });
+    }
+}
+
+fn action_name(action: &DiskAction) -> &'static str {
+    match action {
+        DiskAction::Write { .. } => "write",
+        DiskAction::Sync => "sync",
+        DiskAction::Replace(_) => "replace",
+        DiskAction::Cut { .. } => "cut",
+        DiskAction::Remove => "remove",
+        DiskAction::Rename { .. } => "rename",
+        DiskAction::Read { .. } => "read",
+    }
+}

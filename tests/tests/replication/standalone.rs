@@ -1,0 +1,114 @@
+//! A server without a role takes replicas at the port of its clients, without a restart.
+
+use kevy_tests::contents::{fill, run};
+use kevy_tests::load::Load;
+use kevy_tests::replicas::{Node, await_same};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+
+/// The primary has no token before its first replica has connected.
+fn follow(replica: &Node, primary: &Node) {
+    let request = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    assert_eq!(replica.connect().run(&request), Reply::ok());
+    primary.await_info("connected_slaves", "1");
+}
+
+#[test]
+fn a_busy_server_gets_a_replica_that_resumes_after_a_lost_link() {
+    // Two of the shards accept no clients.
+    let primary = Node::standalone(3, "[server]\naccept_shards = 1\n");
+    let (replica, mut client) = (Node::standalone(3, ""), primary.connect());
+    fill(&mut client, "old:", 200);
+    let load = Load::start(&primary, 3);
+    follow(&replica, &primary);
+    replica.await_info("master_link_status", "up");
+    load.end();
+    await_same(&primary, &replica);
+    assert_eq!(replica.count("master_port"), u64::from(primary.port()));
+
+    let full_syncs = primary.count("sync_full");
+    assert_eq!(client.run("CLIENT KILL TYPE replica"), Reply::Integer(1));
+    fill(&mut client, "new:", 20);
+    assert_eq!(client.run("WAIT 1 0"), Reply::Integer(1));
+    await_same(&primary, &replica);
+    assert_eq!(primary.count("sync_full"), full_syncs);
+    primary.await_info("connected_clients", "2");
+}
+
+#[test]
+fn a_replica_with_another_shard_count_follows() {
+    for (threads, other) in [(3, 1), (2, 5)] {
+        let (primary, mut replica) = (Node::standalone(threads, ""), Node::standalone(other, ""));
+        fill(&mut primary.connect(), "", 20);
+        follow(&replica, &primary);
+        replica.await_log("Ready to accept connections", 2);
+        await_same(&primary, &replica);
+    }
+}
+
+#[test]
+fn two_such_servers_swap_roles() {
+    let [first, second] = [(); 2].map(|()| Node::standalone(2, ""));
+    fill(&mut first.connect(), "old:", 20);
+    follow(&second, &first);
+    await_same(&first, &second);
+    assert_eq!(first.connect().run("FAILOVER"), Reply::ok());
+    second.await_info("role", "master");
+    fill(&mut second.connect(), "new:", 20);
+    await_same(&second, &first);
+    assert_eq!(second.count("sync_full"), 0);
+}
+
+#[test]
+fn a_replica_names_its_primary_in_its_configuration() {
+    let primary = Node::standalone(2, "min_replicas_to_write = 1\n");
+    let config = format!(
+        "role = \"replica\"\nupstream = \"redis://127.0.0.1:{}\"\n",
+        primary.port()
+    );
+    let mut replica = Node::standalone(2, &config);
+    primary.await_info("min_slaves_good_slaves", "1");
+    await_same(&primary, &replica);
+    run(&mut primary.connect(), "MSET a 1 b 2");
+    await_same(&primary, &replica);
+    replica.kill();
+    replica.start_again();
+    await_same(&primary, &replica);
+    assert_eq!(primary.count("sync_full"), 0);
+}
+
+#[test]
+fn a_server_without_its_log_is_refused_until_that_is_on() {
+    let (primary, replica) = (Spec::threads(2).start(), Node::standalone(2, ""));
+    let (mut client, mut other) = (primary.connect(), replica.connect());
+    let request = format!("REPLICAOF 127.0.0.1 {}", primary.port());
+    for refusal in [other.run(&request), client.run("REPLCONF STREAM 0")] {
+        assert!(
+            format!("{refusal:?}").contains("CONFIG SET appendonly yes"),
+            "{refusal:?}"
+        );
+    }
+    run(&mut client, "CONFIG SET appendonly yes");
+    run(&mut client, "SET k v");
+    assert_eq!(other.run(&request), Reply::ok());
+    replica.await_info("master_link_status", "up");
+    assert_eq!(client.run("WAIT 1 0"), Reply::Integer(1));
+    assert_eq!(other.run("GET k").text(), "v");
+}
+
+#[test]
+fn a_request_for_a_stream_is_refused_where_it_makes_no_sense() {
+    let primary = Node::standalone(2, "");
+    let mut client = primary.connect();
+    for line in [
+        "REPLCONF STREAM x",
+        "REPLCONF STREAM -1",
+        "REPLCONF STREAM 65536",
+    ] {
+        assert!(matches!(client.run(line), Reply::Error(_)), "{line}");
+    }
+    run(&mut client, "MULTI");
+    run(&mut client, "REPLCONF STREAM 0");
+    assert!(matches!(client.run("EXEC").items(), [Reply::Error(_)]));
+    assert_eq!(client.run("PING").text(), "PONG");
+}
