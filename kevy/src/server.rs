@@ -158,10 +158,8 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
         board.reset(settings.server.threads);
     }
     limit_clients(&mut settings)?;
-    let listeners = ports::bind(&ports::without_missing(
-        &settings,
-        &common.startup.optional_addresses,
-    ))?;
+    let available = ports::without_missing(&settings, &common.startup.optional_addresses);
+    let (listeners, role) = ports::bind_for_role(available)?;
     // Only now: a Redis that still has the port may still be writing its files.
     let preload = load_at_start(&settings, &common.startup, &common.directory)?;
     let journals = open_data(&settings)?;
@@ -172,6 +170,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
             &settings.server.dir,
         )))),
     };
+    settings.replication.role = role;
     let settings = Arc::new(settings);
     let result = run_shards(&settings, common, listeners, (journals, preload), &member);
     ports::remove_unix_socket(&settings);

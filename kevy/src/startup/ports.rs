@@ -8,7 +8,7 @@
 use super::StartError;
 use crate::glommio_host::listener::{ListenAddress, Listener, set_tcp_options};
 use kevy_node::host::Door;
-use kevy_node::settings::Settings;
+use kevy_node::settings::{ReplicationRole, Settings};
 use kevy_proto::ids::ShardId;
 use rustix::fd::OwnedFd;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
@@ -57,6 +57,33 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
         by_shard[0].push(bind_unix(settings, Path::new(path))?);
     }
     Ok(by_shard)
+}
+
+/// As [`bind`]. Returns the role to run with. A replica needs its ports for replicas only after a promotion, and can do without them
+/// even then. So if nobody has chosen them and they cannot be had, it runs as a standalone server does after `REPLICAOF`.
+///
+/// # Errors
+/// The first other socket that cannot be bound.
+pub(crate) fn bind_for_role(
+    mut settings: Settings,
+) -> Result<(ListenersByShard, ReplicationRole), StartError> {
+    let replication = &settings.replication;
+    let is_optional = replication.role == ReplicationRole::Replica
+        && replication.listen_port_base == 0
+        && !settings.elects()
+        && !settings.has_scopes();
+    let listeners = match bind(&settings) {
+        Err(error) if is_optional => {
+            settings.replication.role = ReplicationRole::Standalone;
+            let listeners = bind(&settings)?;
+            tracing::warn!(
+                "After a promotion, this replica serves replicas only at the port of its clients: {error}"
+            );
+            listeners
+        }
+        result => result?,
+    };
+    Ok((listeners, settings.replication.role))
 }
 
 /// The settings without those `optional` addresses that the machine does not have, unless that leaves none.
@@ -269,7 +296,6 @@ pub(crate) fn remove_unix_socket(settings: &Settings) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kevy_node::settings::ReplicationRole;
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
 
@@ -335,6 +361,22 @@ mod tests {
             assert!(refused.contains("ddress already in use"), "{refused}");
             assert!(refused.contains("--port"), "{refused}");
         }
+    }
+
+    #[test]
+    fn only_a_replica_does_without_its_default_ports_for_replicas() {
+        let (mut settings, listeners) =
+            bound(2, |of| of.replication.role = ReplicationRole::Primary);
+        let all = listeners.into_iter().flatten();
+        let _taken: Vec<_> = all.filter(|of| of.door() == Door::Replication).collect();
+        assert!(bind_for_role(settings.clone()).is_err());
+        settings.replication.role = ReplicationRole::Replica;
+        let mut chosen = settings.clone();
+        chosen.replication.listen_port_base = settings.replication_port_base();
+        assert!(bind_for_role(chosen).is_err());
+        let (listeners, role) = bind_for_role(settings).unwrap();
+        assert_eq!(role, ReplicationRole::Standalone);
+        assert!(listeners.iter().flatten().all(|of| of.door() == Door::Main));
     }
 
     #[test]

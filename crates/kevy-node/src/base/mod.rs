@@ -338,7 +338,9 @@ impl Env {
 
     /// Whether this node follows a primary once it has started.
     pub(crate) fn starts_as_replica(&self) -> bool {
-        let is_replica = self.settings.replication.role == ReplicationRole::Replica;
+        let replication = &self.settings.replication;
+        let is_replica =
+            replication.role == ReplicationRole::Replica || replication.upstream.is_some();
         self.elects() || (is_replica && !self.has_scopes())
     }
 

@@ -306,6 +306,11 @@ fn report_sink(shard: u16, report: &SinkReport) {
             shard,
             "The primary has {primary} streams, but this replica expects {replica}. Set [server] threads = {primary}, or [replication] single_source"
         );
+    } else if matches!(report, SinkReport::Refused(why) if why.contains("unknown command")) {
+        tracing::warn!(
+            shard,
+            "{report}. If upstream names a port for clients, write it as redis://host:port"
+        );
     } else if matches!(report, SinkReport::Lost | SinkReport::CalledOff) {
         tracing::info!(shard, "{report}");
     } else {

@@ -48,7 +48,7 @@ impl Replication {
                 }
                 upstream
             }
-            // Only a restart after `REPLICAOF` gives another role an upstream.
+            // Another role has an upstream after a restart for `REPLICAOF`, or if a replica's ports are taken.
             _ if let Some(upstream) = settings.upstream.take() => Upstream::parse(&upstream),
             ReplicationRole::Primary => return Some(Self::start_as_primary(cx, shared, recovered)),
             ReplicationRole::Standalone => {

@@ -106,11 +106,13 @@ impl Shard {
                 replication.role = ReplicationRole::Replica;
                 replication.upstream = running.upstream_setting();
             }
-            Some(_) if replication.role == ReplicationRole::Replica => {
-                replication.role = ReplicationRole::Primary;
+            Some(_) => {
+                if replication.role == ReplicationRole::Replica {
+                    replication.role = ReplicationRole::Primary;
+                }
                 (replication.upstream, replication.single_source) = (None, false);
             }
-            Some(_) | None => {}
+            None => {}
         }
         settings
     }
