@@ -43,6 +43,82 @@ fn a_replica_with_another_shard_count_follows() {
         follow(&replica, &primary);
         replica.await_log("Ready to accept connections", 2);
         await_same(&primary, &replica);
+
+        // The restart for the shard count has left no upstream that would be saved.
+        run(&mut replica.connect(), "REPLICAOF NO ONE");
+        run(&mut replica.connect(), "CONFIG REWRITE");
+        let file = std::fs::read_to_string(replica.server().directory().join("kevy.toml")).unwrap();
+        assert!(!file.contains("redis://"), "{file}");
+    }
+}
+
+#[test]
+fn waits_that_began_before_the_first_replica_count_it() {
+    let [primary, replica] = [(); 2].map(|()| Node::standalone(2, ""));
+    let mut clients = ["WAIT 1 0", "WAITAOF 1 1 0"].map(|wait| {
+        let mut client = primary.connect();
+        run(&mut client, "MSET a 1 b 2");
+        client.send(format!("{wait}\r\n").as_bytes()).unwrap();
+        client
+    });
+    primary.await_info("blocked_clients", "2");
+    follow(&replica, &primary);
+    assert_eq!(clients[0].read().unwrap(), Reply::Integer(1));
+    assert_eq!(
+        clients[1].read().unwrap().items(),
+        [1, 1].map(Reply::Integer)
+    );
+    await_same(&primary, &replica);
+}
+
+#[test]
+fn waitaof_waits_for_the_sync_of_the_local_log() {
+    let server = Node::standalone(2, "[persistence]\nappendfsync = \"no\"\n");
+    let mut client = server.connect();
+    for write in ["SET a 1", "SET b 1", "MSET a 2 b 2"] {
+        run(&mut client, write);
+        assert_eq!(
+            client.run("WAITAOF 1 0 0").items(),
+            [1, 0].map(Reply::Integer)
+        );
+    }
+    assert_eq!(client.run("WAITAOF 1 1 200").items()[1], Reply::Integer(0));
+}
+
+#[test]
+fn a_client_that_waits_for_replicas_can_be_unblocked_and_killed() {
+    for server in [Node::standalone(2, ""), Node::primary(2, "")] {
+        let (mut client, mut other) = (server.connect(), server.connect());
+        let id = client.run("CLIENT ID").integer();
+        for how in ["TIMEOUT", "ERROR"] {
+            client.send(b"WAIT 1 0\r\n").unwrap();
+            server.await_info("blocked_clients", "1");
+            assert!(
+                other
+                    .run(&format!("CLIENT LIST ID {id}"))
+                    .text()
+                    .contains(" flags=b ")
+            );
+            assert_eq!(
+                other.run(&format!("CLIENT UNBLOCK {id} {how}")),
+                Reply::Integer(1)
+            );
+            let reply = client.read().unwrap();
+            if how == "ERROR" {
+                assert!(reply.error().starts_with("UNBLOCKED"));
+            } else {
+                assert_eq!(reply, Reply::Integer(0));
+            }
+            server.await_info("blocked_clients", "0");
+        }
+        client.send(b"WAIT 1 0\r\n").unwrap();
+        server.await_info("blocked_clients", "1");
+        assert_eq!(
+            other.run(&format!("CLIENT KILL ID {id}")),
+            Reply::Integer(1)
+        );
+        assert_eq!(client.read_to_end().unwrap(), b"");
+        server.await_info("blocked_clients", "0");
     }
 }
 

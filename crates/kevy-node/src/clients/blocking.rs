@@ -17,7 +17,8 @@ const CHANGED: ErrorReply = ErrorReply::text(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
 );
 
-const UNBLOCKED: ErrorReply = ErrorReply::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+pub(crate) const UNBLOCKED: ErrorReply =
+    ErrorReply::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
 /// What a shard keeps about clients that wait.
 #[derive(Debug, Default)]
@@ -76,6 +77,11 @@ impl Blocked {
 }
 
 impl Clients {
+    /// The session waits for replicas or for the log, until the shards have answered.
+    pub(crate) fn count_as_blocked(&self, session: &mut Session) {
+        session.awaits_replicas = Some(Arc::clone(&self.blocking.counter));
+    }
+
     /// Lets a session wait; after `timeout` it is told `timeout_reply`.
     pub(crate) fn block_for(
         &mut self,

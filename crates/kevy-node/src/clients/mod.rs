@@ -23,6 +23,7 @@ use crate::base::{Door, Env, Peer, Slot};
 use crate::metrics::Metrics;
 
 use blocking::Blocking;
+pub(crate) use blocking::UNBLOCKED;
 use changes::Broadcasts;
 use crossbeam_utils::CachePadded;
 use foldhash::fast::FixedState;
@@ -396,7 +397,7 @@ impl Clients {
         }
         assert_eq!(
             self.sessions()
-                .filter(|session| session.is_blocked())
+                .filter(|session| session.is_blocked() || session.awaits_replicas.is_some())
                 .count(),
             self.blocked_sessions()
         );

@@ -81,6 +81,8 @@ pub struct Session {
     pub(super) counted: (usize, bool),
     /// What it waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
+    /// Counts it among the blocked while it waits for replicas or for the log.
+    pub(crate) awaits_replicas: Option<std::sync::Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
     /// Whether it stands in the shard's list of sessions with output.
@@ -251,6 +253,7 @@ impl Session {
             watched_bytes: 0,
             counted: (0, false),
             blocked: None,
+            awaits_replicas: None,
             state: State::Open,
             in_output_list: false,
             above_soft_limit_since: None,

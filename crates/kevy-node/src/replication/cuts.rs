@@ -59,7 +59,7 @@ impl Replication {
         }
         let due = if !self.source.has_ordered_replicas() {
             self.cutting.seen_at + IDLE_CUT_INTERVAL
-        } else if env.settings().replication.min_replicas_to_write > 0 || !self.waits.is_empty() {
+        } else if env.settings().replication.min_replicas_to_write > 0 || self.is_awaited {
             self.cutting.seen_at
         } else {
             self.cutting.pacer.ready_at()

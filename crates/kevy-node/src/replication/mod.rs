@@ -60,6 +60,7 @@ pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
+pub(crate) use waits::{Progress, Waits};
 
 use crate::base::Env;
 use crate::clients::Clients;
@@ -144,8 +145,8 @@ pub(crate) struct Replication {
     is_incomplete: bool,
     /// No shard of this node shows anything, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
-    /// Commands that wait for replicas.
-    waits: Vec<ReplicaWait>,
+    /// A command waits for replicas.
+    is_awaited: bool,
     /// What shard 0 knows of all of them.
     node: Option<Box<Node>>,
     /// What was logged last about the position is that it is unknown.
@@ -294,7 +295,7 @@ impl Replication {
             is_diverged: false,
             is_incomplete: false,
             is_hidden_everywhere: false,
-            waits: Vec::new(),
+            is_awaited: false,
             node: is_first.then(|| Box::new(Node::new(shards))),
             is_position_unknown: false,
             settling_at: None,
@@ -427,18 +428,15 @@ impl Replication {
     pub(crate) fn finish_waits(&mut self, cx: &mut Context<'_>) {
         self.tell_handed_over(cx.env);
         self.tell_stopped();
-        self.end_waits(cx);
         self.end_overdue_change(cx.env);
     }
 
     /// When the next turn is due at the latest.
     pub(crate) fn deadline(&self, env: &Env) -> Option<Instant> {
-        let wait = self.waits.iter().filter_map(ReplicaWait::deadline).min();
         Instant::earliest(&[
             self.budget.is_behind.then_some(env.now().monotonic),
             self.full_sync_deadline(env),
             self.cut_deadline(env),
-            wait,
             self.change_deadline(),
             self.finder_deadline(),
             self.source.deadline(),

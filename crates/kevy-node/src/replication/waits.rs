@@ -3,10 +3,10 @@
 //! Each shard waits for its own stream, from where it is when it is asked; the reply is the least of what they answer.
 
 use super::config::share;
-use super::events::Event;
-use super::{Context, Replication, Role};
+use super::{Replication, Role};
 use crate::base::{Caller, Env, Reply};
 use crate::durability::Log;
+use crate::store::Stores;
 use kevy_member::Written;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
@@ -139,7 +139,12 @@ impl ReplicaQuestion {
 
 impl Awaited {
     /// What has come of it so far.
-    pub(crate) fn reply(&self, replication: Option<&Replication>, log: Option<&Log>) -> Reply {
+    fn reply(
+        &self,
+        Progress {
+            replication, log, ..
+        }: Progress<'_>,
+    ) -> Reply {
         let source = replication.map(|replication| &replication.source);
         match *self {
             Self::Applied { offset, .. } => {
@@ -176,63 +181,100 @@ pub struct ReplicaWait {
     written: Written,
 }
 
-impl ReplicaWait {
-    /// When it is over at the latest.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.until
-    }
+/// Those who wait on one shard. A standalone server has them too: it syncs its log, and may get replicas meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct Waits(Vec<ReplicaWait>);
+
+/// What a shard has of the things that are waited for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Progress<'a> {
+    pub(crate) replication: Option<&'a Replication>,
+    pub(crate) log: Option<&'a Log>,
+    pub(crate) stores: &'a Stores,
 }
 
-impl Replication {
-    /// Somebody waits for replicas; `until` at the latest.
-    pub(crate) fn await_replicas(
+impl Waits {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// When the first of them times out.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.0.iter().filter_map(|wait| wait.until).min()
+    }
+
+    pub(crate) fn add(
         &mut self,
-        cx: &mut Context<'_>,
         caller: Caller,
         (awaited, written): (Awaited, Written),
         until: Option<Instant>,
     ) {
-        self.waits.push(ReplicaWait {
+        self.0.push(ReplicaWait {
             caller,
             awaited,
             until,
             written,
         });
-        self.end_waits(cx);
     }
 
-    /// Who asked has gone: what it waits for may never come, and nobody would be told.
-    pub(crate) fn stop_waiting_for_replicas(&mut self, log: &Log, caller: Caller) {
-        if let Some(at) = self.waits.iter().position(|wait| wait.caller == caller) {
-            let wait = self.waits.swap_remove(at);
-            self.tell_waiter(log, &wait);
+    /// The shard's stream has begun with the state at `start`, which has every write that is waited for.
+    pub(crate) fn begin_stream(&mut self, start: u64) {
+        for wait in &mut self.0 {
+            if let Awaited::Applied { offset, .. } | Awaited::Durable { offset, .. } =
+                &mut wait.awaited
+            {
+                *offset = start;
+            }
         }
     }
 
-    /// Ends waits that are over.
-    pub(super) fn end_waits(&mut self, cx: &mut Context<'_>) {
-        let now = cx.env.now().monotonic;
-        if self.waits.is_empty() {
-            return;
-        }
-        let waits = std::mem::take(&mut self.waits);
-        let (over, left): (Vec<_>, Vec<_>) = waits.into_iter().partition(|wait| {
-            wait.until.is_some_and(|until| until <= now) || self.is_reached(cx, wait)
-        });
-        self.waits = left;
+    /// Ends a wait before its time. Returns its reply.
+    pub(crate) fn stop(&mut self, caller: Caller, progress: Progress<'_>) -> Option<Reply> {
+        let at = self.0.iter().position(|wait| wait.caller == caller)?;
+        Some(self.0.swap_remove(at).awaited.reply(progress))
+    }
+
+    /// Ends the waits that are over, and returns their replies.
+    pub(crate) fn take_over(
+        &mut self,
+        env: &mut Env,
+        progress: Progress<'_>,
+    ) -> Vec<(Caller, Reply)> {
+        let now = env.now().monotonic;
+        let is_over = |wait: &mut ReplicaWait| {
+            wait.until.is_some_and(|until| until <= now) || wait.is_reached(progress)
+        };
+        let over: Vec<_> = self.0.extract_if(.., is_over).collect();
         // Only shard 0 hears of followers.
-        if cx.env.id() == ShardId(0) && over.iter().any(|wait| !wait.written.is_empty()) {
-            cx.env.other_shards().for_each(|shard| cx.env.wake(shard));
+        if env.id() == ShardId(0) && over.iter().any(|wait| !wait.written.is_empty()) {
+            env.other_shards().for_each(|shard| env.wake(shard));
         }
-        over.iter().for_each(|wait| self.tell_waiter(cx.log, wait));
+        over.iter()
+            .map(|wait| (wait.caller, wait.awaited.reply(progress)))
+            .collect()
     }
+}
 
-    fn is_reached(&self, cx: &Context<'_>, wait: &ReplicaWait) -> bool {
-        let (log, feeds) = (&*cx.log, cx.stores.feeds());
-        let followers = |durably| feeds.map_or(0, |of| of.followers_with(&wait.written, durably));
-        match &wait.awaited {
+impl ReplicaWait {
+    fn is_reached(
+        &self,
+        Progress {
+            replication,
+            log,
+            stores,
+        }: Progress<'_>,
+    ) -> bool {
+        let source = replication.map(|replication| &replication.source);
+        let followers = |durably| {
+            stores
+                .feeds()
+                .map_or(0, |of| of.followers_with(&self.written, durably))
+        };
+        match self.awaited {
             Awaited::Applied { replicas, offset } => {
-                self.source.acknowledged_by(*offset) + followers(false) >= *replicas
+                source.map_or(0, |of| of.acknowledged_by(offset)) + followers(false) >= replicas
             }
             Awaited::Durable {
                 here,
@@ -240,19 +282,23 @@ impl Replication {
                 offset,
                 position,
             } => {
-                let is_here = !here || log.stable() >= *position;
-                is_here && self.source.durable_on(*offset) + followers(true) >= *replicas
+                // A log that was switched off meanwhile will sync nothing more.
+                let is_here = !here || log.is_none_or(|log| log.stable() >= position);
+                is_here
+                    && source.map_or(0, |of| of.durable_on(offset)) + followers(true) >= replicas
             }
             // Of another branch it is no use to wait.
             Awaited::Reached { branch, offset } => {
-                self.has_reached(*branch, *offset) != Some(false)
+                replication.and_then(|of| of.has_reached(branch, offset)) != Some(false)
             }
         }
     }
+}
 
-    fn tell_waiter(&mut self, log: &Log, wait: &ReplicaWait) {
-        let reply = wait.awaited.reply(Some(self), Some(log));
-        self.events.push(Event::Reply(wait.caller, reply));
+impl Replication {
+    /// Says whether a client waits for replicas, which then get every write at once.
+    pub(crate) fn set_awaited(&mut self, is_awaited: bool) {
+        self.is_awaited = is_awaited;
     }
 
     /// Whether an entry of a branch is applied here; nothing if that branch is not known here.

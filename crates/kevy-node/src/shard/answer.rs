@@ -5,14 +5,12 @@ use crate::base::{Caller, Slot};
 use crate::clients::Session;
 use crate::durability::SaveKind;
 use crate::exec::{Answer, ClientFilter, KeepRequest, Query, Summary};
-use crate::replication::ReplicaQuestion;
 use crate::scopes::ScopeRequest;
 use bytes::Bytes;
 use kevy_config::{AppendFsync, Settings};
 use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
-use kevy_proto::time::Instant;
 use std::collections::BTreeSet;
 
 impl Shard {
@@ -28,12 +26,9 @@ impl Shard {
             Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
             Query::Clients(filter) => Answer::Clients(self.client_lines(&filter)),
             Query::Kill(filter) => Answer::Count(self.kill(&filter)),
-            Query::Unblock(connection, with_error) => Answer::Count(self.clients.unblock_client(
-                &mut self.env,
-                &mut self.metrics,
-                connection,
-                with_error,
-            )),
+            Query::Unblock(connection, with_error) => {
+                Answer::Count(self.unblock(connection, with_error))
+            }
             Query::Configure(settings) => return self.take_settings(caller, *settings),
             Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
             // The asking shard has done it at the place of the command, for the stores, too.
@@ -134,23 +129,12 @@ impl Shard {
         }
     }
 
-    fn await_replicas(
-        &mut self,
-        caller: Caller,
-        (question, written): (ReplicaQuestion, Written),
-        until: Option<Instant>,
-    ) {
-        let awaited = question.awaited(
-            &self.env,
-            self.replication.as_deref(),
-            self.durability.log_mut(),
-        );
-        if self.replication.is_none() {
-            return self.reply(caller, awaited.reply(None, self.durability.log()));
+    /// Returns how many clients it has unblocked.
+    fn unblock(&mut self, connection: ConnectionId, with_error: bool) -> usize {
+        if self.unblock_asker(connection, with_error) {
+            return 1;
         }
-        self.with_replication(|replication, cx| {
-            replication.await_replicas(cx, caller, (awaited, written), until);
-        });
+        (self.clients).unblock_client(&mut self.env, &mut self.metrics, connection, with_error)
     }
 
     /// Notes that a connection listens for changes of keys; 1 if who is to be told in its place is here.
@@ -222,7 +206,7 @@ impl Shard {
             if self
                 .clients
                 .session(slot)
-                .is_some_and(Session::waits_for_shards)
+                .is_some_and(|of| of.waits_for_shards() && of.awaits_replicas.is_none())
             {
                 self.drain_when_answered(slot);
             } else {

@@ -164,11 +164,7 @@ impl Shard {
             Message::ToNode(message) => self.take_node_message(from, &message),
             Message::FromNode(message) => self.take_shard_message(*message),
             Message::Scope(message) => self.take_scope_message(*message),
-            Message::StopAsking(id) => {
-                self.with_replication(|replication, cx| {
-                    replication.stop_waiting_for_replicas(cx.log, (from, id));
-                });
-            }
+            Message::StopAsking(id) => self.end_waits(Some((from, id))),
             Message::HowFar(whose, number) => self.tell_offset(whose, number),
             Message::SoFar(number, offset) => {
                 self.with_replication(|replication, _| {

@@ -28,6 +28,7 @@ pub(crate) mod reporting;
 mod roles;
 mod shutdown;
 pub mod switching;
+mod waiting;
 
 use crate::base::Env;
 pub use crate::base::GroupMemory;
@@ -92,6 +93,8 @@ struct Lifecycle {
     early: Vec<(ShardId, Message)>,
     /// Connections of replicas and members that wait until this shard serves.
     early_peers: Vec<(host::Slot, host::Peer)>,
+    /// Clients that wait for this shard's log or replicas.
+    waits: crate::replication::Waits,
     /// On shard 0 of a member.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
     next_cron: Instant,
@@ -237,6 +240,7 @@ impl Shard {
             self.drive_redis_replicas();
         }
         if !self.durability.has_log() {
+            self.review_waits();
             // A cut that was owed when the log ended.
             return self.take_due_redis_cut();
         }
@@ -248,6 +252,8 @@ impl Shard {
                 self.collect_log();
             }
             self.drive_roles();
+        } else {
+            self.review_waits();
         }
         self.take_due_redis_cut();
         self.publish_admission();
@@ -325,6 +331,7 @@ impl Shard {
             self.clients.blocking_deadline(),
             log.and_then(|log| log.disk_deadline(&self.env)),
             self.roles_deadline(),
+            self.lifecycle.waits.deadline(),
             self.renames_deadline(),
             self.stalled_deadline(),
             self.durability.backups_deadline(&self.clients),

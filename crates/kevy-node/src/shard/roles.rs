@@ -42,9 +42,10 @@ impl Shard {
             self.own_store();
             let streams = Arc::clone(&self.shared.streams);
             if let Some((replication, mut cx)) = self.replication_context() {
-                *replication = Some(Box::new(Replication::start_as_primary(
-                    &mut cx, streams, None,
-                )));
+                let primary = Replication::start_as_primary(&mut cx, streams, None);
+                let start = primary.last_offset();
+                *replication = Some(Box::new(primary));
+                self.lifecycle.waits.begin_stream(start);
             }
         }
     }
@@ -86,6 +87,7 @@ impl Shard {
         self.with_replication(Replication::take_source_events);
         self.drive_scopes();
         self.note_replicated();
+        self.review_waits();
         self.with_replication(Replication::finish_waits);
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
             && self.env.needs_resync()

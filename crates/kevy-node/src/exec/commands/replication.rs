@@ -272,14 +272,6 @@ fn wait(
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
         return Ok(count_at_least(0, written, None));
     };
-    if shard.replication.is_none() {
-        // Nobody will come.
-        Encoder::new(reply, session.client.version).integer(0);
-        shard
-            .clients
-            .block_for(&shard.env, session, timeout, std::mem::take(reply));
-        return Ok(Outcome::Later);
-    }
     let until = until(shard, timeout);
     Ok(count_at_least(replicas, written, until))
 }

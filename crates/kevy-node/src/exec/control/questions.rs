@@ -8,6 +8,7 @@ use super::observation::Observation;
 use super::query::{Answer, Finish, Query};
 use super::summary::StoreFigures;
 use crate::base::Slot;
+use crate::clients::UNBLOCKED;
 use crate::clients::{Session, State};
 use crate::exec::control::{ControlMessage, ControlRequest};
 use crate::shard::Shard;
@@ -61,6 +62,9 @@ impl Shard {
         query: Query,
         finish: Finish,
     ) {
+        if matches!(query, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) {
+            self.clients.count_as_blocked(session);
+        }
         self.begin_question(session, Question::Query(query), finish);
     }
 
@@ -192,6 +196,7 @@ impl Shard {
             .replies
             .complete(pending.reply_number, pending.reply);
         self.settle_waiting(&mut session);
+        session.awaits_replicas = None;
         let held = session.end_reading();
         if session.state == State::Blocked {
             session.state = State::Open;
@@ -203,10 +208,10 @@ impl Shard {
     }
 
     /// A session leaves: shards that wait for replicas on its behalf need not.
-    pub(in crate::exec) fn stop_asking(&mut self, session: &Session) {
+    pub(in crate::exec) fn stop_asking(&mut self, connection: ConnectionId) {
         let mut questions = self.exec.questions.iter();
         if let Some((&sequence, _)) =
-            questions.find(|(_, pending)| pending.connection == session.id)
+            questions.find(|(_, pending)| pending.connection == connection)
         {
             let id = TransactionId {
                 coordinator: self.env.id(),
@@ -214,6 +219,21 @@ impl Shard {
             };
             self.broadcast(|| Message::StopAsking(id));
         }
+    }
+
+    /// `CLIENT UNBLOCK` of a session that waits for replicas or for the log. False if this shard has no such session.
+    pub(crate) fn unblock_asker(&mut self, connection: ConnectionId, with_error: bool) -> bool {
+        let session = self.clients.find_session(connection);
+        if session.is_none_or(|session| session.awaits_replicas.is_none()) {
+            return false;
+        }
+        let mut all = self.exec.questions.values_mut();
+        let pending = all.find(|pending| with_error && pending.connection == connection);
+        if let Some(asking) = pending.and_then(|pending| pending.questions.front_mut()) {
+            asking.finish = Finish::new(|_, _, _, reply| reply.error(&UNBLOCKED));
+        }
+        self.stop_asking(connection);
+        true
     }
 
     /// Appends the reply to a question within `EXEC`, or takes the reply so far and returns what is left to ask.

@@ -57,7 +57,10 @@ impl Shard {
             if is_done || self.clients.abandon_waiting(&mut session) {
                 session.drain();
             }
-            self.stop_asking(&session);
+            self.stop_asking(session.id);
+        } else if session.state == State::Draining && session.awaits_replicas.is_some() {
+            // A shutdown would otherwise wait for replicas that may never come.
+            self.stop_asking(session.id);
         }
         if session.state == State::Draining {
             self.clients.unsubscribe_all(&self.env, &mut session);
@@ -99,7 +102,7 @@ impl Shard {
             self.clients
                 .remove_session(&self.env, &mut self.metrics, &mut session);
             self.durability.forget_output(slot);
-            self.stop_asking(&session);
+            self.stop_asking(session.id);
             self.cancel_forwarded_wait(&mut session);
             self.close_links_of(session.id);
             if let Some(to) = session.sync.stream.filter(|_| session.is_drained()) {
