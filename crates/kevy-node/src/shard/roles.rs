@@ -87,7 +87,6 @@ impl Shard {
         self.with_replication(Replication::take_source_events);
         self.drive_scopes();
         self.note_replicated();
-        self.review_waits();
         self.with_replication(Replication::finish_waits);
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
             && self.env.needs_resync()
@@ -109,6 +108,7 @@ impl Shard {
         }
         self.with_replication(Replication::drive_publications);
         self.review_hold();
+        self.review_waits();
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
     }

@@ -41,10 +41,12 @@ impl Shard {
         }
     }
 
+    /// Once a turn. The replies to this shard's own clients leave in the same turn.
     #[inline]
     pub(super) fn review_waits(&mut self) {
         if !self.lifecycle.waits.is_empty() {
             self.end_waits(None);
+            self.handle_local();
         }
     }
 }
