@@ -69,8 +69,8 @@ impl Ownership {
         let has_twin = others().any(|of| Some(of) == own);
         let state = self.state_mut(scope);
         let (record, copy) = (&mut state.record, &mut state.copy.state);
-        if let Some(best) = best.filter(|of| of.number > 0 && copy.newest == Generation::default())
-        {
+        // A generation from before the group went back to elections may still have been heard. The epochs since then are higher.
+        if let Some(best) = best.filter(|of| of.number > 0 && *of > copy.newest) {
             (copy.newest, record.term, record.holder) = (best, best.term, nobody());
         }
         match own {

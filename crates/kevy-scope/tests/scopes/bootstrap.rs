@@ -4,6 +4,7 @@ use super::cluster::{A, B, C};
 use super::world::{Options, World};
 use kevy_proto::election::Rank;
 use kevy_proto::replication::Epoch;
+use kevy_proto::scope::CopyState;
 use kevy_scope::Answer;
 
 fn options(scopes: &'static str, seed: u64) -> Options {
@@ -79,6 +80,30 @@ fn the_newest_copy_of_an_electing_group_becomes_every_scope() {
             [true, false, true]
         );
     }
+}
+
+#[test]
+fn a_generation_from_before_the_elections_does_not_outrank_their_copies() {
+    let mut earlier = World::new(options("p:=a|b, q:=b", 1));
+    earlier.pass(8_000);
+    // `b` got its scopes back early, and has heard of the last generations without learning any term.
+    let mut heard = earlier.sites[B].file.clone().expect("it has joined");
+    heard.memory.forgotten = true;
+    heard.memory.scopes.clear();
+    for (_, copy) in &mut heard.copies {
+        assert!(copy.newest.number > 0);
+        *copy = CopyState {
+            newest: copy.newest,
+            ..CopyState::default()
+        };
+    }
+    let mut world = with_keys([300, 0, 200], 1);
+    world.sites[B].file = Some(heard);
+    for (member, offsets) in [(A, 300), (C, 200)] {
+        let epoch = Epoch(5);
+        world.sites[member].elected_copy = Some(Rank { epoch, offsets });
+    }
+    opens_with(&mut world, 300);
 }
 
 #[test]
