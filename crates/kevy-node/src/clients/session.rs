@@ -10,11 +10,11 @@ use super::tracking::client::Tracking;
 use crate::base::{Peer, Slot};
 use crate::store::{DatabaseKey, Dependencies, ScopeSet};
 use bytes::BytesMut;
-use kevy_proto::ids::ConnectionId;
-use kevy_proto::ids::ShardId;
+use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, Decoder, Limits, RequestBuffer, RespVersion};
 use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// One client connection.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub struct Session {
     /// What it waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Counts it among the blocked while it waits for replicas or for the log.
-    pub(crate) awaits_replicas: Option<std::sync::Arc<()>>,
+    pub(crate) awaits_replicas: Option<Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
     /// Whether it stands in the shard's list of sessions with output.

@@ -139,12 +139,8 @@ impl ReplicaQuestion {
 
 impl Awaited {
     /// What has come of it so far.
-    fn reply(
-        &self,
-        Progress {
-            replication, log, ..
-        }: Progress<'_>,
-    ) -> Reply {
+    fn reply(&self, progress: Progress<'_>) -> Reply {
+        let (replication, log) = (progress.replication, progress.log);
         let source = replication.map(|replication| &replication.source);
         match *self {
             Self::Applied { offset, .. } => {
@@ -237,7 +233,7 @@ impl Waits {
     }
 
     /// Ends the waits that are over, and returns their replies.
-    pub(crate) fn take_over(
+    pub(crate) fn take_ended(
         &mut self,
         env: &mut Env,
         progress: Progress<'_>,
@@ -258,20 +254,11 @@ impl Waits {
 }
 
 impl ReplicaWait {
-    fn is_reached(
-        &self,
-        Progress {
-            replication,
-            log,
-            stores,
-        }: Progress<'_>,
-    ) -> bool {
+    fn is_reached(&self, progress: Progress<'_>) -> bool {
+        let (replication, log, feeds) =
+            (progress.replication, progress.log, progress.stores.feeds());
         let source = replication.map(|replication| &replication.source);
-        let followers = |durably| {
-            stores
-                .feeds()
-                .map_or(0, |of| of.followers_with(&self.written, durably))
-        };
+        let followers = |durably| feeds.map_or(0, |of| of.followers_with(&self.written, durably));
         match self.awaited {
             Awaited::Applied { replicas, offset } => {
                 source.map_or(0, |of| of.acknowledged_by(offset)) + followers(false) >= replicas

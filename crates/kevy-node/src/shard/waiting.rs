@@ -31,7 +31,7 @@ impl Shard {
             log: self.durability.log(),
             stores: &self.stores,
         };
-        let mut replies = waits.take_over(&mut self.env, progress);
+        let mut replies = waits.take_ended(&mut self.env, progress);
         replies.extend(stopped.and_then(|caller| Some((caller, waits.stop(caller, progress)?))));
         if let Some(replication) = &mut self.replication {
             replication.set_awaited(!waits.is_empty());
