@@ -7,6 +7,14 @@ use crate::{Effects, EventClasses};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
 
+#[inline]
+fn collection_of<T: Collection>(entry: &Entry) -> Result<&T, ErrorReply> {
+    match entry {
+        Entry::Object(object) => object.collection().ok_or(ErrorReply::WrongType),
+        Entry::String(_) => Err(ErrorReply::WrongType),
+    }
+}
+
 impl Keyspace {
     /// Up to which sizes collections are stored compactly.
     pub fn encoding_limits(&self) -> EncodingLimits {
@@ -31,13 +39,24 @@ impl Keyspace {
         now: Now,
         effects: &mut Effects,
     ) -> Result<Option<&T>, ErrorReply> {
-        match self.lookup(key, now, effects) {
-            None => Ok(None),
-            Some(Entry::Object(object)) => {
-                object.collection().ok_or(ErrorReply::WrongType).map(Some)
-            }
-            Some(Entry::String(_)) => Err(ErrorReply::WrongType),
-        }
+        self.lookup(key, now, effects)
+            .map(collection_of)
+            .transpose()
+    }
+
+    /// Reads a collection that the command will then change. That change notes the access.
+    #[inline]
+    pub(crate) fn collection_to_edit<T: Collection>(
+        &mut self,
+        key: &[u8],
+        now: Now,
+        effects: &mut Effects,
+    ) -> Result<Option<&T>, ErrorReply> {
+        let place = self.live(self.table.hash(key), key, now, effects);
+        place
+            .and_then(|place| self.table.get(place))
+            .map(collection_of)
+            .transpose()
     }
 
     /// What `key` holds, as it is: no access is noted and nothing expires. For commands that read several keys at once and

@@ -118,6 +118,20 @@ impl List {
         })
     }
 
+    /// The element at one end. It is found without the chain of iterators that [`List::iter_from`] builds.
+    #[inline]
+    pub(crate) fn peek(&self, end: End) -> Option<&[u8]> {
+        match (self.form(), end) {
+            (Form::Tiny(tiny), End::Left) => tiny.iter().next(),
+            (Form::Tiny(tiny), End::Right) => tiny.iter().next_back(),
+            (Form::Pieces(_), End::Left) => self.pieces().find_map(|piece| piece.iter().next()),
+            (Form::Pieces(_), End::Right) => self
+                .pieces()
+                .rev()
+                .find_map(|piece| piece.iter().next_back()),
+        }
+    }
+
     /// The elements of `range`, which must lie within the list.
     pub fn range(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         let (piece, index) = self.locate(range.start);
@@ -170,7 +184,7 @@ impl List {
 
     /// Moves one element from one end to the other.
     pub fn rotate(&mut self, from: End, limits: &EncodingLimits) {
-        let Some(element) = self.iter_from(from).next().map(<[u8]>::to_vec) else {
+        let Some(element) = self.peek(from).map(<[u8]>::to_vec) else {
             return;
         };
         let to = match from {
@@ -318,7 +332,7 @@ impl List {
         tiny.into_iter().chain(pieces.map(Packed::iter))
     }
 
-    fn pieces(&self) -> impl Iterator<Item = &Packed> {
+    fn pieces(&self) -> impl DoubleEndedIterator<Item = &Packed> {
         let (first, second) = self.piece_slices();
         first.iter().chain(second)
     }

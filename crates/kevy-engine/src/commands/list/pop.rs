@@ -124,7 +124,11 @@ pub(super) fn take(
 ) -> Result<Option<usize>, ErrorReply> {
     let popped = keyspace.edit(key, now, effects, |list: &mut List, limits| {
         let count = most.min(list.len());
-        meet(count, &mut list.iter_from(end).take(count));
+        if count == 1 {
+            meet(count, &mut list.peek(end).into_iter());
+        } else {
+            meet(count, &mut list.iter_from(end).take(count));
+        }
         list.pop(end, count, limits);
         count
     })?;

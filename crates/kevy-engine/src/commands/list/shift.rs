@@ -67,10 +67,8 @@ pub(super) fn move_element(
     (source, destination): (&[u8], &[u8]),
     (from, to): (End, End),
 ) -> Result<Option<Vec<u8>>, ErrorReply> {
-    let element = keyspace.edit(source, now, effects, |list: &mut List, _| {
-        list.iter_from(from).next().map(<[u8]>::to_vec)
-    })?;
-    let Some(element) = element.flatten() else {
+    let list = keyspace.collection_to_edit::<List>(source, now, effects)?;
+    let Some(element) = list.and_then(|list| list.peek(from)).map(<[u8]>::to_vec) else {
         return Ok(None);
     };
     if source == destination {
