@@ -98,11 +98,13 @@ impl Keyspace {
         if let Some(place) = self.live(hash, key, now, effects) {
             return self.edit_at(hash, place, now, change);
         }
+        let others_bytes = self.used_bytes;
         let place = self.insert(
             hash,
             Entry::of_value(key, T::default().into_value(), None, 0),
         );
-        let (result, gone) = self.change_quietly(hash, place, change)?;
+        let bytes = Some(self.used_bytes - others_bytes);
+        let (result, gone) = self.change_quietly(hash, place, bytes, change)?;
         if gone.is_none() {
             self.start_clock(hash, place, now);
             self.note_event(EventClasses::NEW, "new", key);
@@ -160,7 +162,7 @@ impl Keyspace {
         place: Place,
         change: impl FnOnce(&mut T, &EncodingLimits) -> R,
     ) -> Result<R, ErrorReply> {
-        let (result, gone) = self.change_quietly(hash, place, change)?;
+        let (result, gone) = self.change_quietly(hash, place, None, change)?;
         if let Some(entry) = gone {
             self.events.note_emptied(entry.key());
             self.discard(entry);
@@ -169,10 +171,12 @@ impl Keyspace {
     }
 
     /// As [`Keyspace::change_at`], without the event of a key that goes; gives the entry that is gone, to be discarded.
+    /// `bytes` is the entry's memory, if the caller knows it.
     fn change_quietly<T: Collection, R>(
         &mut self,
         hash: u64,
         place: Place,
+        bytes: Option<usize>,
         change: impl FnOnce(&mut T, &EncodingLimits) -> R,
     ) -> Result<(R, Option<Entry>), ErrorReply> {
         let limits = self.encoding_limits;
@@ -180,7 +184,7 @@ impl Keyspace {
         let Some(entry) = self.table.get_mut(place) else {
             return Err(ErrorReply::WrongType);
         };
-        let before = entry.memory_bytes();
+        let before = bytes.unwrap_or_else(|| entry.memory_bytes());
         let Entry::Object(object) = entry else {
             return Err(ErrorReply::WrongType);
         };
