@@ -24,7 +24,7 @@ use kevy_node::healing::{DataSource, set_damage_aside};
 use kevy_node::host::{Clock, Door, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::message::Message;
-use kevy_node::restart::{Restart, keep_shard_count};
+use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
 use kevy_node::settings::{Configuration, Settings, Startup};
 use kevy_node::shard::GroupMemory;
@@ -121,7 +121,6 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
 
 fn run_with_restarts(mut settings: Settings, common: &mut Common) -> Result<(), StartError> {
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
-    block_on(keep_shard_count(disk, &mut settings)).map_err(|fault| unusable(&settings, &fault))?;
     while let Some(restart) = open_and_run(settings, common)? {
         settings = restart.settings().clone();
         common.startup = restart.startup().clone();
@@ -177,7 +176,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     result
 }
 
-/// Makes the data directory ready: for each shard its files; none without a log.
+/// Makes the data directory ready: the same files for each shard; none without a log.
 fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
     if !settings.persistence.aof {
         return Ok(Vec::new());

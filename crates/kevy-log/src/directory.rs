@@ -2,10 +2,6 @@
 //!
 //! Opening leaves nothing behind that the layout and the manifests do not name, but for what a person may want to look at:
 //! torn tails that were cut, and the files of earlier generations (`*.premigration.<unix ms>`).
-//!
-//! Placing the keys over another number of shards (*re-homing*) writes the next generation beside the one that counts;
-//! replacing the layout is the step that makes it count. A crash before it leaves files of a generation that is to come,
-//! which are removed; a crash after it leaves files of one that has been, which are set aside.
 
 use super::aside::finish_interrupted;
 use super::checkpoint::CHECKPOINT_FILE;
@@ -19,12 +15,14 @@ use super::replay::{changes_libraries, replay_selected};
 use super::rollback::{read_checkpoint, roll_back};
 use super::survey::Survey;
 use super::texts::{read_layout, read_manifests};
-use crate::{DirectoryWriter, Disk};
+use crate::Disk;
+use crate::conversion::convert;
 use bytes::Bytes;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
+use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
 use std::io;
@@ -61,7 +59,7 @@ pub async fn open_directory(
     let layout = if layout.shards == opener.shards {
         layout
     } else {
-        rehome(disk, layout, opener).await?
+        convert(disk, layout, opener).await?
     };
     let mut configs = Vec::new();
     for manifest in read_manifests(disk, layout).await? {
@@ -156,7 +154,7 @@ async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, Directory
             snapshot: None,
             segments: (1, 1),
         };
-        write_segment(disk, layout, &manifest, opener.run).await?;
+        write_segment(disk, layout, &manifest, opener.run, &[]).await?;
         let name = files(layout).manifest(manifest.shard);
         replace(disk, &name, manifest.to_string()).await?;
     }
@@ -164,7 +162,7 @@ async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, Directory
     Ok(layout)
 }
 
-/// Writes the first segment of a shard, empty.
+/// Writes the first segment of a shard, with these `frames`.
 ///
 /// # Errors
 /// As the file system says.
@@ -173,6 +171,7 @@ pub(super) async fn write_segment(
     layout: Layout,
     manifest: &Manifest,
     run: u64,
+    frames: &[u8],
 ) -> Result<(), DirectoryFault> {
     let (segment, _) = manifest.segments;
     let header = SegmentHeader {
@@ -184,19 +183,19 @@ pub(super) async fn write_segment(
         run,
     };
     let name = files(layout).segment(manifest.shard, segment);
-    let bytes = Bytes::copy_from_slice(&header.encode());
+    let bytes = [&header.encode()[..], frames].concat().into();
     perform(disk, &name, DiskAction::Write { offset: 0, bytes }).await?;
     perform(disk, &name, DiskAction::Sync).await?;
     Ok(())
 }
 
 /// Removes files of a generation that never counted, and what was to take the place of a file when a crash came.
-async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
+pub(super) async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
     for name in list(disk).await? {
         let never_counted =
             Files::generation_of(&name).is_some_and(|number| number > layout.generation);
         if never_counted || is_unfinished(&name) {
-            tracing::info!("Removing {name}, which a crash has left unfinished");
+            tracing::info!("Removing {name}, which was left unfinished");
             perform(disk, &name, DiskAction::Remove).await?;
         }
     }
@@ -236,15 +235,19 @@ pub(super) async fn remove_unnamed(
 
 /// What a directory holds.
 #[derive(Default)]
-struct Loaded {
+pub(super) struct Loaded {
     /// One for each shard it was written by.
-    keyspaces: Vec<Keyspace>,
+    pub(super) keyspaces: Vec<Keyspace>,
     /// What was done to libraries of functions, as requests. Every shard has them all.
-    libraries: Vec<RequestBuffer>,
+    pub(super) libraries: Vec<RequestBuffer>,
+    /// Each shard's replication position.
+    pub(super) positions: Vec<Option<Position>>,
+    /// All logs end with a clean shutdown.
+    pub(super) is_closed: bool,
 }
 
 /// Calls `report` with a shard's number and the keys that are loaded of it so far.
-async fn load(
+pub(super) async fn load(
     disk: &mut impl Disk,
     layout: Layout,
     opener: &Opener,
@@ -273,7 +276,10 @@ async fn load(
         .map(|loader| loader.survey().clone())
         .collect();
 
-    let mut loaded = Loaded::default();
+    let mut loaded = Loaded {
+        is_closed: surveys.iter().all(Survey::is_closed),
+        ..Loaded::default()
+    };
     for (index, loader) in loaders.iter_mut().enumerate() {
         let mut keyspace = Keyspace::new(opener.seed);
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
@@ -282,6 +288,7 @@ async fn load(
         let report = |_, keys| report(index, keys);
         loaded.libraries = run_pass(disk, loader, end_of(index), target, report).await?;
         loaded.keyspaces.push(keyspace);
+        loaded.positions.push(loader.replicated().cloned());
     }
     Ok(loaded)
 }
@@ -340,58 +347,12 @@ pub async fn run_pass(
     Ok(libraries)
 }
 
-// ---- re-homing -------------------------------------------------------------------------------------------------------
-
-/// After so many keys, read or written, the progress is logged.
-const KEYS_PER_REPORT: usize = 250_000;
-
-async fn rehome(
-    disk: &mut impl Disk,
-    old: Layout,
-    opener: &Opener,
-) -> Result<Layout, DirectoryFault> {
-    let layout = Layout {
-        generation: old.generation + 1,
-        shards: opener.shards,
-    };
-    tracing::warn!(
-        "Redistributing the keys from {} to {} shards; the old files are kept as *.premigration.*",
-        old.shards,
-        layout.shards
-    );
-    let mut reported = None;
-    let report = |shard: usize, keys: usize| {
-        let step = Some((shard, keys / KEYS_PER_REPORT));
-        if std::mem::replace(&mut reported, step) != step {
-            let (shard, count) = (shard + 1, old.shards);
-            tracing::info!("Redistributing: reading shard {shard} of {count}, {keys} keys so far");
-        }
-    };
-    let loaded = load(disk, old, opener, report).await?;
-    let total: usize = loaded.keyspaces.iter().map(Keyspace::len).sum();
-    let mut written = 0;
-    let mut writer = DirectoryWriter::with_layout(layout, &loaded.libraries, opener.run, None);
-    for mut keyspace in loaded.keyspaces {
-        for (database, key) in keyspace.keys_where(|_, _| true) {
-            keyspace.select(database);
-            if let Some(entry) = keyspace.take_with_access(&key, opener.now.unix) {
-                writer.put(disk, &entry).await?;
-                written += 1;
-                if written % KEYS_PER_REPORT == 0 {
-                    let percent = written * 100 / total;
-                    tracing::info!("Redistributing: wrote {written} of {total} keys ({percent}%)");
-                }
-            }
-        }
-    }
-    writer.finish(disk).await?;
-    set_aside(disk, layout, opener.now).await?;
-    tracing::info!("Redistributed {written} keys to {} shards", layout.shards);
-    Ok(layout)
-}
-
 /// Renames the files of earlier generations.
-async fn set_aside(disk: &mut impl Disk, layout: Layout, now: Now) -> Result<(), DirectoryFault> {
+pub(super) async fn set_aside(
+    disk: &mut impl Disk,
+    layout: Layout,
+    now: Now,
+) -> Result<(), DirectoryFault> {
     for name in list(disk).await? {
         let is_old = Files::generation_of(&name).is_some_and(|number| number < layout.generation);
         if is_old && !name.contains(".premigration.") {

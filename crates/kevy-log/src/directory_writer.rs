@@ -7,6 +7,9 @@ use super::directory::{DirectoryFault, files, perform, replace, write_segment};
 use super::manifest::{LAYOUT_FILE, Layout, Manifest, SnapshotFile};
 use super::snapshot::SnapshotWriter;
 use crate::Disk;
+use crate::journal::push_closing;
+use crate::pieces::framed;
+use bytes::{Bytes, BytesMut};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::Detached;
 use kevy_proto::ids::ShardId;
@@ -28,6 +31,8 @@ pub struct DirectoryWriter {
     run: u64,
     shards: Vec<ShardFile>,
     effects: Effects,
+    /// The logs are to end as after a clean shutdown.
+    pub(super) is_closed: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +84,7 @@ impl DirectoryWriter {
             run,
             shards: (0..shards).map(shard_file).collect(),
             effects: Effects::on(),
+            is_closed: false,
         }
     }
 
@@ -113,6 +119,12 @@ impl DirectoryWriter {
     /// # Errors
     /// As the file system says.
     pub async fn finish(mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+        let mut frames = Bytes::new();
+        if self.is_closed {
+            let mut entries = BytesMut::new();
+            push_closing(&mut entries);
+            frames = framed(0, 0, 0, &entries);
+        }
         for (index, shard) in (0..).zip(&mut self.shards) {
             shard.writer.complete(shard.keys);
             shard.write(disk).await?;
@@ -125,7 +137,7 @@ impl DirectoryWriter {
                 }),
                 segments: (NUMBER, NUMBER),
             };
-            write_segment(disk, self.layout, &manifest, self.run).await?;
+            write_segment(disk, self.layout, &manifest, self.run, &frames).await?;
             let name = files(self.layout).manifest(manifest.shard);
             replace(disk, &name, manifest.to_string()).await?;
         }

@@ -17,6 +17,8 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use recovery::push_closing;
+
 use super::checkpoint::CHECKPOINT_FILE;
 use super::manifest::{Files, Manifest, SnapshotFile};
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
@@ -373,6 +375,13 @@ impl Journal {
     /// The next write to the log, for a host that writes on the caller's thread and leaves all else to another.
     pub fn poll_write(&mut self, now: Instant) -> Option<DiskOperation> {
         let operation = self.writer.poll_write(now)?;
+        Some(self.on_segment(operation))
+    }
+
+    /// The next write or sync of the log, for a thread that leaves the work on the set of files to another.
+    #[doc(hidden)]
+    pub fn poll_segment(&mut self, now: Instant) -> Option<DiskOperation> {
+        let operation = self.writer.poll_operation(now)?;
         Some(self.on_segment(operation))
     }
 

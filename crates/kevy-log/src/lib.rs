@@ -1,4 +1,4 @@
-//! The log of one shard: what it did, on its way to the disk and back from it.
+//! The log of a node: what it did, on its way to the disk and back from it.
 //!
 //! Pure machines again: they say what is to be written, synced or read, and are told how that ended. The host does it
 //! beside the shard's turns. Decision record 0008 tells why the log looks as it does; `kevy_proto::log` draws its bytes.
@@ -8,6 +8,7 @@
 mod aside;
 mod checkpoint;
 mod consistent_cut;
+mod conversion;
 mod counting;
 #[cfg(test)]
 mod damage;
@@ -16,6 +17,8 @@ mod directory;
 mod directory_fault;
 mod directory_writer;
 mod disk;
+#[doc(hidden)]
+pub mod epochs;
 mod expected;
 mod file_inspection;
 mod frame_buffer;
@@ -36,6 +39,8 @@ mod prerequisites;
 mod repair;
 mod replay;
 mod rollback;
+#[doc(hidden)]
+pub mod routing;
 mod scrub;
 mod small_file;
 mod snapshot;

@@ -269,6 +269,12 @@ impl Loader {
         })
     }
 
+    /// Whether the snapshot has just ended, so that [`Loader::check_snapshot`] needs the number of keys.
+    #[doc(hidden)]
+    pub fn has_ended_snapshot(&self) -> bool {
+        self.snapshot_keys.is_some()
+    }
+
     /// What a snapshot says of transactions is in its first frame: the survey needs no more of it.
     fn is_surveyed_snapshot(&self) -> bool {
         let is_snapshot = matches!(self.files.get(self.at), Some((_, FileKind::Snapshot)));

@@ -3,7 +3,6 @@
 
 use crate::base::{Door, Slot};
 use crate::clients::Asker;
-use crate::durability::Commit;
 use bytes::BytesMut;
 use kevy_engine::executor::{Plan, Reach, by_cursor};
 use kevy_engine::keyspace::{Cursor, Detached};
@@ -379,4 +378,49 @@ pub fn route(command: &Command, args: Args<'_>, map: SlotMap, here: ShardId, doo
             Route::Owners(owners.into_iter().collect())
         }
     }
+}
+
+/// Unused: one participant's view of a transaction over several logs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// The transaction.
+    pub id: TransactionId,
+    /// When it took place.
+    pub epoch: u64,
+    /// Transactions of the same coordinator before this number are durable at all of their participants.
+    pub settled_below: u64,
+    /// The shards that log a part, if there are several.
+    pub participants: Arc<[ShardId]>,
+    /// Unused: always false.
+    pub acknowledge: bool,
+    /// Unused: always false.
+    pub is_isolated: bool,
+}
+
+/// Unused: a request to sync another shard's log. No shard makes one.
+#[derive(Debug)]
+pub struct ProxySync {
+    owner: ShardId,
+}
+
+impl ProxySync {
+    /// Whose log.
+    pub fn owner(&self) -> ShardId {
+        self.owner
+    }
+
+    /// The log is synced.
+    pub fn complete(self) {}
+}
+
+/// Does nothing: the shard count is local to a node, so `threads` always holds.
+///
+/// # Errors
+/// Never.
+#[expect(clippy::unused_async, reason = "the released signature")]
+pub async fn keep_shard_count(
+    _disk: &mut impl kevy_log::Disk,
+    _settings: &mut kevy_config::Settings,
+) -> Result<(), kevy_log::DirectoryFault> {
+    Ok(())
 }

@@ -18,3 +18,23 @@ pub fn replay(
 ) -> Result<(), String> {
     kevy_log::replay(keyspace, now, requests)
 }
+
+/// Opens the directory of a node with `opener.shards` shards. They share one log, so each gets the same configuration.
+///
+/// # Errors
+/// As [`kevy_log::open_directory`].
+pub async fn open_directory(
+    disk: &mut impl Disk,
+    opener: &Opener,
+) -> Result<Vec<JournalConfig>, DirectoryFault> {
+    let one_log = Opener {
+        shards: 1,
+        ..*opener
+    };
+    let configs = kevy_log::open_directory(disk, &one_log).await?;
+    Ok(configs
+        .into_iter()
+        .cycle()
+        .take(opener.shards.into())
+        .collect())
+}

@@ -1,4 +1,5 @@
 //! A blocking reader of one shard's stream, for other people's programs: backups, change feeds, caches.
+//! A server with several threads counts offsets over all of its shards, so an entry that changes no key of this shard has no effects.
 //! [`split_effect`](kevy_proto::log::split_effect) tells the database of an effect.
 //!
 //! ```no_run

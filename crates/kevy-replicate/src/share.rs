@@ -49,8 +49,13 @@ impl Share {
     /// Cuts an entry down to this shard's requests, which may be none.
     pub(crate) fn cut(self, entry: &mut Incoming) {
         if self.shards > 1 {
-            entry.payload = self.own(&requests_of(&entry.payload)).entry;
+            entry.payload = self.own_entry(&entry.payload);
         }
+    }
+
+    /// An entry with this shard's requests of `payload`.
+    pub(crate) fn own_entry(self, payload: &[u8]) -> Bytes {
+        self.own(&requests_of(payload)).entry
     }
 
     /// The name of entry `offset` as a transaction over several shards.

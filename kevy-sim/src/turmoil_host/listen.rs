@@ -41,7 +41,7 @@ pub(crate) async fn open(process: &Rc<Process>) -> io::Result<()> {
     for shard in (0..process.options.shards).map(ShardId) {
         accept_at(process, shard_port(shard), Door::Shard(shard), Some(shard)).await?;
         let port = replication_port(shard);
-        accept_at(process, port, Door::Replication, Some(shard)).await?;
+        accept_at(process, port, Door::Replication, Some(ShardId(0))).await?;
     }
     Ok(())
 }

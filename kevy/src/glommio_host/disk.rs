@@ -79,7 +79,11 @@ impl GlommioDisk {
 
     /// Begins an operation; its end is collected with [`GlommioDisk::collect`].
     pub(crate) fn start(&self, operation: DiskOperation) {
-        if let Some(written) = self.write_to(&self.shared.segment, &operation) {
+        if let Some(written) = self
+            .shared
+            .segment
+            .write(&self.shared.directory, &operation)
+        {
             let (task, result) = (
                 operation.task,
                 written.map(|()| Bytes::new()).map_err(DiskFault::from),
@@ -121,15 +125,6 @@ impl GlommioDisk {
             drop(running);
         })
         .detach();
-    }
-
-    /// As [`OpenSegment::write`], in this directory.
-    pub(crate) fn write_to(
-        &self,
-        segment: &OpenSegment,
-        operation: &DiskOperation,
-    ) -> Option<io::Result<()>> {
-        segment.write(&self.shared.directory, operation)
     }
 
     /// Lets go of the files that are kept open, so that removing them frees their space.

@@ -73,7 +73,7 @@ impl DiskThread {
     /// Begins an operation; its end is collected with [`DiskThread::collect`].
     pub(super) fn begin(&mut self, operation: DiskOperation) {
         self.under_way += 1;
-        if let Some(written) = self.write_to(&self.segment, &operation) {
+        if let Some(written) = self.segment.write(&self.directory, &operation) {
             let result = written.map(|()| Bytes::new()).map_err(DiskFault::from);
             let task = operation.task;
             return (self.ends.0.send(Event::Disk { task, result })).expect("this has both ends");
@@ -95,15 +95,6 @@ impl DiskThread {
     pub(super) fn begin_uncached(&mut self, operation: DiskOperation) {
         self.under_way += 1;
         self.send(Request::PerformUncached(operation));
-    }
-
-    /// As [`OpenSegment::write`], in this directory.
-    pub(super) fn write_to(
-        &self,
-        segment: &OpenSegment,
-        operation: &DiskOperation,
-    ) -> Option<io::Result<()>> {
-        segment.write(&self.directory, operation)
     }
 
     /// Lets go of the files that are kept open.

@@ -48,8 +48,8 @@ use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
 use kevy_node::host::{
-    Clock, Event, FitClients, Load, Mesh, Patience, Peer, ProxySync, Received, Sent, Slot, Spread,
-    Storage, Transport,
+    Clock, Event, FitClients, Load, Mesh, Patience, Peer, Received, Sent, Slot, Spread, Storage,
+    Transport,
 };
 use kevy_node::log::DiskOperation;
 use kevy_node::message::Message;
@@ -105,10 +105,8 @@ pub(crate) struct HostParts {
     pub(crate) may_spin: bool,
     /// The data directory, if there is one.
     pub(crate) directory: Option<PathBuf>,
-    /// The end of this shard's log.
+    /// The end of the log, which all shards share.
     pub(crate) segment: Arc<OpenSegment>,
-    /// Those of all shards.
-    pub(crate) segments: Arc<[Arc<OpenSegment>]>,
 }
 
 /// One shard's host.
@@ -123,7 +121,6 @@ pub(crate) struct GlommioHost {
     disk_thread: Option<DiskThread>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
-    segments: Arc<[Arc<OpenSegment>]>,
     /// What was learned of waiting for clients.
     client_spin: Spin,
     /// What was learned of waiting for other shards' answers.
@@ -163,10 +160,9 @@ impl GlommioHost {
                     GlommioDisk::new(directory, Arc::clone(&parts.segment), outstanding.clone())
                 }),
             syncer: directory
-                .map(|_| Syncer::start(parts.mesh.bell(), &parts.segment))
+                .map(|_| Syncer::start(parts.mesh.bell(), &parts.segment.sync_thread))
                 .transpose()?,
             segment: parts.segment,
-            segments: parts.segments,
             network: Network::new(
                 parts.poll,
                 parts.listeners,
@@ -292,23 +288,8 @@ impl Mesh for GlommioHost {
 }
 
 impl Storage for GlommioHost {
-    fn sync_for(&mut self, request: ProxySync) {
-        self.segments[request.owner().index()].sync_for(request);
-    }
-
     fn largest_file_bytes(&self) -> u64 {
         getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX)
-    }
-
-    fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
-        let segment = &self.segments[owner.index()];
-        let written = match (&self.disk, &self.disk_thread) {
-            (Some(disk), _) => disk.write_to(segment, operation),
-            (None, thread) => thread
-                .as_ref()
-                .and_then(|of| of.write_to(segment, operation)),
-        };
-        matches!(written, Some(Ok(())))
     }
 
     fn close_log_files(&mut self) {

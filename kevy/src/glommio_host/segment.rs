@@ -1,21 +1,19 @@
-//! Writes to a log by plain system calls, because replies wait for them. The ring would hand a write to a worker thread, which
+//! Writes to the log by plain system calls, because replies wait for them. The ring would hand a write to a worker thread, which
 //! costs more than the copy to the page cache, and may queue it behind a sync.
 
-use super::syncer::Request;
-use kevy_node::host::ProxySync;
+use super::syncer::SyncThread;
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The segment of one shard's log that was written last. All shards share its descriptor.
+/// The segment of the log that was written last. All shards share its descriptor.
 #[derive(Debug, Default)]
 pub(crate) struct OpenSegment {
     open: Mutex<Option<Named>>,
-    syncer: Mutex<Weak<Sender<Request>>>,
+    pub(super) sync_thread: SyncThread,
 }
 
 type Named = (Arc<str>, Arc<File>);
@@ -42,8 +40,10 @@ impl OpenSegment {
                 .open(directory.join(&*operation.file));
             *open = Some((Arc::clone(&operation.file), file.ok()?.into()));
         }
-        open.as_ref()
-            .map(|(_, file)| file.write_all_at(bytes, *offset))
+        // The lock is not held meanwhile, since another shard may be about to start a sync.
+        let file = Arc::clone(&open.as_ref()?.1);
+        drop(open);
+        Some(file.write_all_at(bytes, *offset))
     }
 
     /// The file of `operation`, if that is a sync of the log and the file is the open one.
@@ -51,22 +51,6 @@ impl OpenSegment {
         let open = (operation.task == DiskTask::LogSync).then(|| self.lock())?;
         let (name, file) = open.as_ref()?;
         (*name == operation.file).then(|| Arc::clone(file))
-    }
-
-    pub(super) fn set_syncer(&self, syncer: Weak<Sender<Request>>) {
-        *self.syncer.lock().unwrap_or_else(PoisonError::into_inner) = syncer;
-    }
-
-    /// Passes a request to the owner's thread. Earlier segments were synced before this one began.
-    pub(super) fn sync_for(&self, request: ProxySync) {
-        let syncer = self
-            .syncer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .upgrade();
-        if let (Some(syncer), Some((_, file))) = (syncer, &*self.lock()) {
-            let _ = syncer.send(Request::Proxy(Arc::clone(file), request));
-        }
     }
 
     /// Closes it if it has this name.

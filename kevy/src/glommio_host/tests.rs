@@ -39,7 +39,6 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
             runtime: Runtime::Glommio,
             directory: None,
             segment: Arc::default(),
-            segments: Arc::default(),
             poll,
             listeners,
             count: count.clone(),

@@ -196,7 +196,7 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
             libraries,
             report,
             ..
-        } = import.read(&source, &import.opener(), None)?;
+        } = import.read(&source, &Import::opener(), None)?;
         (
             report,
             Some(Preload {

@@ -84,7 +84,7 @@ impl Import {
 
     /// Makes the data of the directory, which is locked and has none.
     fn write(&self, source: &Source, position: Option<&Position>) -> Result<Report, TransferError> {
-        let opener = self.opener();
+        let opener = Self::opener();
         target::make(&self.dir, || {
             let placing = Placing::new(&self.dir, &opener, position);
             let mut loaded = self.read(source, &opener, Some(placing))?;
@@ -114,13 +114,9 @@ impl Import {
         Ok(loader.finish())
     }
 
-    fn opener(&self) -> Opener {
-        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-        let shards = self
-            .threads
-            .unwrap_or_else(|| cores().clamp(1, usize::from(MAX_SHARDS)) as u16);
+    fn opener() -> Opener {
         Opener {
-            shards,
+            shards: 1,
             run: HostEntropy.next_u64(),
             seed: HostEntropy.next_u64(),
             now: HostClock::start().now(),

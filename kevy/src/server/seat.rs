@@ -59,7 +59,7 @@ pub(super) fn seats(
     let bells = ports.iter().take(accepting).map(MeshPort::bell);
     let mut balancers = Balancer::for_shards(bells).into_iter();
     let links = Balancer::for_shards(ports.iter().map(MeshPort::bell));
-    let segments: Arc<[_]> = ports.iter().map(|_| Arc::default()).collect();
+    let segment = Arc::default();
     let mut seats = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
         replica_id: format!("{:016x}", HostEntropy.next_u64()),
@@ -84,8 +84,7 @@ pub(super) fn seats(
                 clock,
                 may_spin: plan.may_spin(),
                 directory: Some(PathBuf::from(&settings.server.dir)),
-                segment: Arc::clone(&segments[usize::from(id)]),
-                segments: Arc::clone(&segments),
+                segment: Arc::clone(&segment),
             },
             config: ShardConfig {
                 id: ShardId(id),

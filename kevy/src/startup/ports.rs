@@ -146,16 +146,22 @@ fn bind_cluster(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(
     Ok(())
 }
 
-/// Where replicas ask for each shard's log.
+/// A port for each shard's view of the log. Shard 0 serves all of them, and replicas use the first.
 fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(), StartError> {
     let first = u32::from(settings.replication_port_base());
     let last = first + by_shard.len() as u32 - 1;
     if last > u32::from(u16::MAX) {
         return Err(StartError::ReplicationPorts { first, last });
     }
-    for (port, listeners) in (first..).zip(by_shard) {
+    for port in first..=last {
         let door = Door::Replication;
-        bind_own(settings, port as u16, door, listeners, replication_fault)?;
+        bind_own(
+            settings,
+            port as u16,
+            door,
+            &mut by_shard[0],
+            replication_fault,
+        )?;
     }
     Ok(())
 }
@@ -412,12 +418,15 @@ mod tests {
             .collect();
         assert_eq!(
             doors,
-            [vec![Door::Main, Door::Replication], vec![Door::Replication]]
+            [
+                vec![Door::Main, Door::Replication, Door::Replication],
+                vec![]
+            ]
         );
-        for (shard, listeners) in (0..).zip(&listeners) {
+        for (shard, listener) in (0..).zip(&listeners[0][1..]) {
             let port = settings.replication.listen_port_base + shard;
             let _replica = TcpStream::connect(("127.0.0.1", port)).unwrap();
-            assert!(listeners.last().unwrap().accept().is_ok());
+            assert!(listener.accept().is_ok());
         }
         let refused = bind_replication(&settings, &mut [vec![]]).unwrap_err();
         let (refused, port) = (refused.to_string(), settings.replication.listen_port_base);

@@ -313,9 +313,7 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             inputs: args.skip(1).first(1),
             reads: Reads::Result,
         };
-        let is_derived = cx
-            .keyspace
-            .derives(to, copied.entry().memory_bytes(), request);
+        let is_derived = cx.keyspace.derives(copied.entry().memory_bytes(), request);
         cx.keyspace.select(database);
         place(
             cx,

@@ -3,7 +3,7 @@
 //! Whoever applies such an effect runs the request again. So only requests qualify whose result follows from the contents of their
 //! inputs alone: not from a hash seed, an encoding, a setting or a math library. That result must never change in a later release.
 
-use super::{Entry, ExpiryMode, Keyspace, RenameByName};
+use super::{Entry, ExpiryMode, Keyspace};
 use crate::Effects;
 use kevy_proto::log::DERIVE;
 use kevy_proto::resp::Args;
@@ -41,7 +41,7 @@ pub(crate) enum Reads {
 }
 
 impl Keyspace {
-    /// Chooses whether effects may compute their key from other keys of this partition. Whoever applies them must hold all of its keys.
+    /// Chooses whether effects may compute their key from other keys, which may be borrowed. Whoever applies them must hold all keys of the node.
     #[doc(hidden)]
     pub fn allow_derived_effects(&mut self, is_allowed: bool) {
         self.deriving.is_allowed = is_allowed;
@@ -53,29 +53,22 @@ impl Keyspace {
         core::mem::take(&mut self.deriving.read_bytes)
     }
 
-    /// Whether effects may give `key` a value of `bytes` by naming its `inputs`.
-    pub(super) fn may_derive<'a>(
-        &self,
-        key: &[u8],
-        bytes: usize,
-        mut inputs: impl Iterator<Item = &'a [u8]>,
-    ) -> bool {
+    /// Whether effects may give a key a value of `bytes` by naming its inputs.
+    pub(super) fn may_derive(&self, bytes: usize) -> bool {
         // An expired input that is only hidden here would count in a replay.
         self.deriving.is_allowed
             && self.expiry_mode != ExpiryMode::Hide
             && self.is_worth_deriving(bytes)
-            && (self.rename_by_name == RenameByName::Always
-                || inputs.all(|input| self.is_within_partition(input, key)))
     }
 
     fn is_worth_deriving(&self, bytes: usize) -> bool {
         bytes >= LEAST_RESULT_BYTES.min(self.large_value_bytes)
     }
 
-    /// Whether a result of `bytes` for `key` is to be logged as its request. The inputs have been looked up, so the removal of those
+    /// Whether a result of `bytes` is to be logged as its request. The inputs have been looked up, so the removal of those
     /// that had expired is logged already.
-    pub(crate) fn derives(&mut self, key: &[u8], bytes: usize, from: Derivation<'_>) -> bool {
-        let derives = self.may_derive(key, bytes, from.inputs.iter());
+    pub(crate) fn derives(&mut self, bytes: usize, from: Derivation<'_>) -> bool {
+        let derives = self.may_derive(bytes);
         // A replica's log has the requests that it applies, and a recovered log keeps them.
         let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
         if derives || is_replayed {
@@ -91,7 +84,7 @@ impl Keyspace {
         from: Option<Derivation<'_>>,
         effects: &mut Effects,
     ) -> bool {
-        let from = from.filter(|from| self.derives(key, bytes, *from));
+        let from = from.filter(|from| self.derives(bytes, *from));
         from.inspect(|from| from.emit(key, effects)).is_some()
     }
 

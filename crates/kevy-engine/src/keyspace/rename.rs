@@ -31,14 +31,16 @@ impl Keyspace {
 
     /// Whether the effects of renaming `from` may leave its value out.
     pub(crate) fn renames_by_name(&self, from: &[u8], to: &[u8]) -> bool {
+        let bytes = || self.held(from).map_or(0, super::Entry::memory_bytes);
         match self.rename_by_name {
             RenameByName::Never => false,
             RenameByName::WithinSlot => {
-                let bytes = self.held(from).map_or(0, super::Entry::memory_bytes);
-                (bytes >= self.large_value_bytes && slot_of(from) == slot_of(to))
-                    || self.may_derive(to, bytes, [from].into_iter())
+                (bytes() >= self.large_value_bytes && slot_of(from) == slot_of(to))
+                    || self.may_derive(bytes())
             }
-            RenameByName::WithinPartition => self.is_within_partition(from, to),
+            RenameByName::WithinPartition => {
+                self.is_within_partition(from, to) || self.may_derive(bytes())
+            }
             RenameByName::Always => true,
         }
     }

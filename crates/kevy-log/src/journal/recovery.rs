@@ -2,6 +2,7 @@
 
 use super::{Chore, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
+use bytes::BytesMut;
 use kevy_proto::log::{
     Entries, Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped,
 };
@@ -9,6 +10,13 @@ use kevy_proto::time::Instant;
 
 /// How often a shutdown begins a new segment, if entries keep coming.
 const CLOSING_ROLLS: u8 = 3;
+
+/// Appends the entries that mark a clean shutdown.
+pub(crate) fn push_closing(out: &mut BytesMut) {
+    // Twice, which tells it from the entry that a start writes.
+    push_earlier_runs_settled(out);
+    push_earlier_runs_settled(out);
+}
 
 impl Journal {
     /// Continues the log that `loader` has loaded.
@@ -85,9 +93,7 @@ impl Journal {
                 if may_lack_writes {
                     return push_dropped(out, run, &[]);
                 }
-                // Twice, which tells it from the entry that a start writes.
-                push_earlier_runs_settled(out);
-                push_earlier_runs_settled(out);
+                push_closing(out);
             });
             self.request_sync();
             return false;

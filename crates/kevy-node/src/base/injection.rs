@@ -22,6 +22,8 @@ pub enum Mutation {
     IgnoredLedger,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
+    /// A unit commits in an epoch that its shard has read before it had its latches.
+    EarlyEpoch,
     /// A replica skips `SWAPDB`.
     SkippedSwap,
     /// A replica does not keep its old copy during a resync.
@@ -183,10 +185,6 @@ impl Env {
     #[inline]
     pub(crate) fn forces_batch(&mut self) -> bool {
         self.is_contended(&[])
-    }
-
-    pub(crate) fn has_cuts(&self) -> bool {
-        self.shards() > 1 && !(cfg!(feature = "mutations") && self.injection.lacks_cuts)
     }
 
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {

@@ -295,12 +295,6 @@ impl Env {
         (0..self.shards()).map(ShardId)
     }
 
-    /// Whether this is another shard count, and one that a node can have.
-    pub(crate) fn can_adopt_shards(&self, shards: u16) -> bool {
-        shards != self.shards()
-            && (1..=kevy_proto::election::MAX_SHARDS).contains(&usize::from(shards))
-    }
-
     #[inline]
     pub(crate) fn now(&self) -> Now {
         self.now

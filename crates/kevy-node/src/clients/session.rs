@@ -38,8 +38,6 @@ pub struct Session {
     pub(crate) subscribed: Subscribed,
     /// What its newest output has to wait for.
     pub(crate) dependencies: Dependencies,
-    /// The same for its output that waits at the gate.
-    pub(crate) gated: Dependencies,
     /// The scopes that it has written before that output: `WAIT` counts their followers.
     pub(crate) written_scopes: ScopeSet,
     pub(crate) forwarded: Forwarded,
@@ -230,7 +228,6 @@ impl Session {
             waits: None,
             subscribed: Subscribed::default(),
             dependencies: Dependencies::default(),
-            gated: Dependencies::default(),
             written_scopes: ScopeSet::default(),
             forwarded: Forwarded::default(),
             has_passed_barrier: false,

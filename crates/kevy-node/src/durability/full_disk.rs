@@ -1,26 +1,26 @@
 //! A start on a full disk: the data is in memory, but the log cannot be opened.
 //!
-//! Loading stays unfinished and retries, so nothing is logged or replicated before the outcome of recovery is durable on
-//! every shard. Meanwhile clients can read, and writes get `-MISCONF`.
+//! Loading stays unfinished and retries, so nothing is logged or replicated before the outcome of recovery is durable.
+//! Meanwhile clients can read, and writes get `-MISCONF`.
 
 use super::Durability;
 use crate::base::Env;
 use kevy_log::DiskFault;
 use kevy_proto::replication::Position;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How far the shards of a process have come with their start.
+/// How far the start has come.
 #[derive(Debug, Default)]
 pub(crate) struct Startup {
-    /// Shards whose data is loaded, durable and fit to be read.
-    readable: AtomicU16,
+    /// The data is loaded, durable and fit to be read.
+    is_readable: AtomicBool,
     /// The first write that failed for lack of room.
     fault: OnceLock<DiskFault>,
 }
 
 impl Startup {
-    /// This shard's data is in memory. `position` is its place in the replication stream.
+    /// The data is in memory. `position` is its place in the replication stream.
     pub(super) fn note_loaded(&self, env: &Env, position: Option<&Position>) {
         let is_readable = if env.starts_as_replica() {
             position.is_some_and(|position| !position.history.is_unknown())
@@ -29,8 +29,7 @@ impl Startup {
             // Who holds which scope is known only once the log is open.
             !env.has_scopes()
         };
-        self.readable
-            .fetch_add(is_readable.into(), Ordering::Release);
+        self.is_readable.store(is_readable, Ordering::Release);
     }
 }
 
@@ -44,17 +43,16 @@ impl Durability {
     }
 
     /// Why the start cannot complete, if clients may read meanwhile.
-    pub(crate) fn startup_fault(&self, env: &Env) -> Option<&DiskFault> {
-        self.loading.as_ref()?;
-        let Startup { readable, fault } = &self.shared.startup;
-        fault
-            .get()
-            .filter(|_| readable.load(Ordering::Acquire) == env.shards())
+    #[inline]
+    pub(crate) fn startup_fault(&self) -> Option<&DiskFault> {
+        self.start.as_ref()?;
+        let Startup { is_readable, fault } = &self.shared.startup;
+        fault.get().filter(|_| is_readable.load(Ordering::Acquire))
     }
 
     /// An operation on a file has failed.
     pub(crate) fn note_startup_fault(&self, env: &Env, fault: &DiskFault) {
-        if self.loading.is_some()
+        if self.is_starting()
             && fault.is_lack_of_room()
             && self.shared.startup.fault.set(fault.clone()).is_ok()
         {

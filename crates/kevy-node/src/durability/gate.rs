@@ -1,7 +1,6 @@
 //! Output waits at the gate until what it tells of is in the log, and on enough replicas, as far as that is asked for.
 
 use super::Durability;
-use super::log::Log;
 use crate::base::{Env, Lease, Slot};
 use crate::clients::{Clients, Session};
 use crate::store::{Dependencies, Stores};
@@ -13,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) struct Gate {
     held: BTreeMap<Slot, VecDeque<Hold>>,
     next_number: u64,
-    /// A watermark or the lease may have moved.
+    /// The watermark or the lease may have moved.
     is_due: bool,
 }
 
@@ -51,7 +50,7 @@ impl Gate {
 }
 
 impl Durability {
-    /// A watermark or the lease may have moved.
+    /// The watermark or the lease may have moved.
     pub(crate) fn look_again(&mut self) {
         self.gate.is_due = true;
     }
@@ -69,17 +68,20 @@ impl Durability {
         all
     }
 
-    /// Whether output waits for nothing slower than another shard's write to its log.
+    /// Whether output waits for nothing slower than another shard's write to the log.
     pub(crate) fn awaits_log_writes(&self) -> bool {
-        !self.gate.held.is_empty()
-            && self
-                .log()
-                .is_some_and(|log| !log.is_streamed && !log.is_always())
+        !self.gate.held.is_empty() && !self.awaits_replicas() && !self.is_always()
+    }
+
+    /// Whether output waits, and the shard has been woken or has had a cron since it last looked.
+    #[inline]
+    pub(crate) fn is_gate_due(&self) -> bool {
+        self.gate.is_due && !self.gate.held.is_empty()
     }
 
     /// Whether the output of several clients waits for a sync under `always`. One client alone sends nothing meanwhile.
     pub(crate) fn awaits_sync(&self) -> bool {
-        self.gate.held.len() > 1 && self.log().is_some_and(Log::is_always)
+        self.gate.held.len() > 1 && self.is_always()
     }
 
     /// Lets the new output of a session go, or wait. To be called once its turn is over. False if the session must be closed.
@@ -113,10 +115,6 @@ impl Durability {
             session.replies.let_go();
             return true;
         }
-        if is_first {
-            session.gated = Dependencies::default();
-        }
-        session.gated.merge_commits(&hold.dependencies);
         session.replies.hold_until(number);
         self.gate.held.entry(slot).or_default().push_back(hold);
         self.release_output(env, stores, clients, slot, authority)
@@ -183,9 +181,9 @@ impl Durability {
 impl Hold {
     fn judge(&self, env: &Env, stores: &Stores, authority: Authority) -> Verdict {
         let mut is_settled = true;
-        for (id, first, last) in self.dependencies.iter() {
-            let watermark = stores.watermark(id);
-            is_settled &= watermark.poll(last, env.id());
+        if let Some((first, last)) = self.dependencies.epochs() {
+            let watermark = stores.watermark();
+            is_settled = watermark.poll(last, env.id());
             if watermark.is_given_up(first) {
                 return Verdict::Disconnect;
             }
@@ -193,7 +191,7 @@ impl Hold {
         match self.dependencies.view() {
             Some(view) if view < authority.oldest_view => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
-            // The owners had their leases when they settled it, but this shard may have stood still since.
+            // Whoever settled it had the lease, but this shard may have stood still since.
             Some(_) if !authority.lease.holds(env) => {
                 if self.since + env.max_lag() <= env.now().monotonic || authority.is_replica {
                     Verdict::Disconnect

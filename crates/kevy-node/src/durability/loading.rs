@@ -1,55 +1,56 @@
-//! From the files of all shards to a shard that serves.
+//! From the files to a node that serves.
 //!
-//! 1. Each shard *surveys* its files and tells the others what it found of transactions over several shards.
-//! 2. With all surveys at hand each finds the same transactions incomplete, and *loads* what is left.
+//! 1. Shard 0 *surveys* the log for its end, and for what earlier releases have decided about it.
+//! 2. It reads the snapshot and the log, and every shard applies the effects on its own keys.
 //! 3. What was read is made durable, for the process may have died before it was, and a torn tail is set aside and cut. The
-//!    first segment of this run begins and names what was dropped.
-//! 4. Once that is durable on every shard, earlier runs are settled for good. Requests are held from then on, until every
-//!    shard knows it: whoever is served by one is served by all.
+//!    first segment of this run begins.
+//! 4. Requests are held from then on, until every shard knows it: whoever is served by one is served by all.
 //!
 //! Until then sessions get `-LOADING`, unless the disk is full (`full_disk`).
 
 use super::log::Log;
 use super::{Durability, Event};
-use crate::base::{Env, Mutation, NodeEvent, ShardConfig};
-use crate::scripting::Scripts;
+use crate::base::{Env, NodeEvent, ShardConfig};
 use crate::store::Stores;
-use bytes::Bytes;
-use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::{
-    DiskAction, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, Judgement,
-    LoadProgress, Loader, RETRY_AFTER, Survey, SyncPolicy, changes_libraries, judge,
+    DiskAction, DiskOperation, DiskResult, DiskTask, Journal, JournalConfig, LoadProgress, Loader,
+    RETRY_AFTER, SyncPolicy,
 };
 use kevy_proto::ids::ShardId;
-
 use kevy_proto::replication::Position;
 use kevy_proto::time::Instant;
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-const AFTER_DAMAGE: &str = "Run `kevy check` on the data directory, or restore it from a backup";
-
 /// How often progress is told.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A shard that is being loaded.
+/// What a shard knows of the start.
+#[derive(Debug)]
+pub(super) struct Start {
+    /// By shard: it knows that the log is open.
+    ready: Vec<bool>,
+    /// This shard does.
+    is_open: bool,
+}
+
+impl Start {
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            ready: vec![false; shards.into()],
+            is_open: false,
+        }
+    }
+}
+
+/// The files while they are loaded.
 #[derive(Debug)]
 pub(crate) struct Loading {
     config: JournalConfig,
     loader: Loader,
     step: Step,
     is_busy: bool,
-    surveys: Vec<Option<Survey>>,
-    /// Shards that can serve.
-    opened: Vec<bool>,
-    /// Shards that know that all can.
-    ready: Vec<bool>,
-    judgement: Judgement,
-    /// The logs of all shards end with a clean shutdown.
-    was_closed: bool,
-
     began: Instant,
     next_report: Instant,
     /// When an operation that found no room is tried again.
@@ -61,8 +62,6 @@ pub(crate) struct Loading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Survey,
-    /// The others' surveys are awaited.
-    Compare,
     Load,
     /// The unsynced end of the log is written again.
     Rewrite,
@@ -73,30 +72,21 @@ enum Step {
     Cut,
     /// The first segment begins.
     Open,
-    /// What was dropped becomes durable, up to this position.
-    SettleDropped(u64),
-    /// The others are awaited.
-    AwaitOthers,
-    /// All can serve; that all know it is awaited.
-    AwaitReady,
+    /// It becomes durable, up to this position.
+    SyncOpening(u64),
+    Done,
 }
 
 impl Loading {
-    /// What a shard with these files begins with.
-    pub(super) fn begin(config: &ShardConfig, shards: u16) -> Option<Box<Self>> {
-        let files = config.journal.clone()?;
+    /// What shard 0 begins with, if there are files.
+    pub(super) fn begin(config: &ShardConfig) -> Option<Box<Self>> {
+        let files = config.journal.clone().filter(|_| config.id == ShardId(0))?;
         let now = config.now.monotonic;
         Some(Box::new(Self {
             loader: Loader::new(files.files, files.manifest),
             config: files,
             step: Step::Survey,
             is_busy: false,
-            surveys: vec![None; usize::from(shards)],
-            opened: vec![false; usize::from(shards)],
-            ready: vec![false; usize::from(shards)],
-            judgement: Judgement::default(),
-            was_closed: false,
-
             began: now,
             retry_at: now,
             largest_file_bytes: u64::MAX,
@@ -140,11 +130,7 @@ impl Loading {
                     action: rewrite.unwrap_or(DiskAction::Sync),
                 }
             }
-            Step::Compare
-            | Step::Open
-            | Step::SettleDropped(_)
-            | Step::AwaitOthers
-            | Step::AwaitReady => return None,
+            Step::Open | Step::SyncOpening(_) | Step::Done => return None,
         };
         self.is_busy = true;
         Some(operation)
@@ -157,150 +143,91 @@ impl Loading {
             .map_or_else(|| "the torn tail".into(), |piece| piece.file)
     }
 
-    /// Takes a piece of a file; whether the pass is over.
-    fn read(
-        &mut self,
-        env: &Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        bytes: &Bytes,
-    ) -> Result<bool, String> {
-        let (keyspace, file, mut applied) = (&mut stores.own().keyspace, self.file(), Ok(()));
-        keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let progress = self.loader.handle_piece(bytes, |requests| {
-            if applied.is_ok() {
-                applied = kevy_log::replay(keyspace, env.now(), &requests);
+    /// Its loader, if the operation that has ended has read a piece of a file.
+    pub(crate) fn reader(&mut self) -> Option<&mut Loader> {
+        matches!(self.step, Step::Survey | Step::Load).then_some(&mut self.loader)
+    }
+
+    /// The loader has taken a piece, and its effects are applied or queued.
+    pub(crate) fn note_read(&mut self, env: &Env, progress: LoadProgress) {
+        self.is_busy = false;
+        match (progress, self.step) {
+            (LoadProgress::Done, Step::Survey) => {
+                let survey = self.loader.survey().clone();
+                self.loader.recover(&[survey]);
+                self.step = Step::Load;
             }
-            requests.for_each(|args| {
-                let is_skipped = env.is_mutant(Mutation::StaleLibrary)
-                    && scripts.scripting_report().libraries > 0;
-                if applied.is_ok()
-                    && changes_libraries(args)
-                    && !is_skipped
-                    && !scripts.replay_libraries(args)
-                {
-                    applied = Err("FUNCTION LOAD".to_owned());
-                }
-            });
-        });
-        keyspace.set_expiry_mode(ExpiryMode::Hide);
-        let checked = |progress| {
-            self.loader
-                .check_snapshot(keyspace.len())
-                .map(|()| progress)
-        };
-        let progress = progress
-            .and_then(checked)
-            .map_err(|fault| format!("{fault}. {AFTER_DAMAGE}"))?;
-        applied.map_err(|request| {
-            format!(
-                "{file}: cannot replay the command {request}. Check that no newer kevy wrote it"
-            )
-        })?;
-        if self.step == Step::Load && env.now().monotonic >= self.next_report {
-            self.next_report = env.now().monotonic + REPORT_INTERVAL;
-            let (shard, keys) = (env.id().0, keyspace.len());
-            tracing::info!(
-                shard,
-                keys,
-                "Loading: {} MB read",
-                self.loader.read_bytes() >> 20
-            );
+            (LoadProgress::Done, _) => self.step = Step::Settle,
+            (LoadProgress::Reading, _) if env.now().monotonic >= self.next_report => {
+                self.next_report = env.now().monotonic + REPORT_INTERVAL;
+                tracing::info!("Loading: {} MB read", self.loader.read_bytes() >> 20);
+            }
+            (LoadProgress::Reading, _) => {}
         }
-        Ok(progress == LoadProgress::Done)
     }
 
-    /// Takes what a shard's log knows of transactions. With the last survey the data begins to load.
-    fn take_survey(&mut self, env: &Env, from: ShardId, survey: Survey) {
-        self.surveys[from.index()] = Some(survey);
-        let Some(surveys) = self.surveys.iter().cloned().collect::<Option<Vec<_>>>() else {
-            return;
-        };
-        let judgement = judge(&surveys);
-        self.was_closed = surveys.iter().all(Survey::is_closed);
-        self.surveys = Vec::new();
-        if env.is_mutant(Mutation::SeparateRecovery) {
-            self.loader.begin_load(&judgement);
-        } else {
-            self.loader.recover(&surveys);
-        }
-        self.judgement = judgement;
-        self.step = Step::Load;
-    }
-
-    /// Everything is loaded: from now on the shard logs.
+    /// Everything is loaded: from now on the node logs.
     fn open_log(&mut self, env: &Env) -> Log {
-        report_judgement(env, &self.judgement);
-        if self.loader.rolls_back() && env.id() == ShardId(0) {
-            tracing::warn!(
-                "A log has lost its last writes. The writes that followed them are rolled back on all shards"
-            );
-        }
         self.step = Step::Open;
         if let Some(torn) = self.loader.torn_tail() {
             env.emit(NodeEvent::TornTail);
             tracing::warn!("{torn}");
             self.step = Step::SetAside;
         }
-        let (config, now) = (self.config.clone(), env.now());
-        let mut journal =
-            Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now.monotonic);
+        let (config, now) = (self.config.clone(), env.now().monotonic);
+        let mut journal = Journal::resume(config, SyncPolicy::EverySecond, &self.loader, now);
         journal.limit_files(self.largest_file_bytes);
-        let fsync = env.settings().persistence.appendfsync;
-        let mut log = Log::new(journal, fsync, self.judgement.epoch + 1, env);
-        log.follows_clean_shutdown = self.was_closed;
+        let mut log = Log::new(journal, env);
+        log.follows_clean_shutdown = self.loader.survey().is_closed();
         log
     }
 }
 
 impl Durability {
-    /// Whether the shard's data is still being loaded.
-    pub(crate) fn is_loading(&self, env: &Env) -> bool {
-        self.loading.is_some() && self.startup_fault(env).is_none()
+    /// Whether the data is still being loaded.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.is_starting() && self.startup_fault().is_none()
     }
 
     pub(crate) fn loaded_keys(&self) -> u64 {
         self.loaded_keys
     }
 
-    pub(super) fn poll_loading(&mut self, env: &Env, stores: &Stores) -> Option<DiskOperation> {
-        let unix_ms = env.config().now.unix.0;
+    pub(super) fn has_torn_tail(&self) -> bool {
+        self.loading.as_deref().is_some_and(Loading::has_torn_tail)
+    }
+
+    pub(super) fn poll_loading(&mut self, env: &mut Env, stores: &Stores) -> Option<DiskOperation> {
+        let loading = self.loading.as_mut()?;
+        if loading.config.manifest.shards != 1 {
+            env.fail("the data directory has a log for each shard: open it with kevy_node::log::open_directory".into());
+        }
         if env.failure().is_some() || !stores.has_joined() {
             return None;
         }
-        self.loading.as_mut()?.poll(env.now().monotonic, unix_ms)
+        loading.poll(env.now().monotonic, env.config().now.unix.0)
     }
 
-    /// Takes what was read. This shard's store is latched.
-    pub(crate) fn handle_loading(
-        &mut self,
-        env: &mut Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        result: &DiskResult,
-    ) {
+    /// Lends the loading out, so that what it reads can be applied to all stores. It must be put back within the handler.
+    pub(crate) fn take_loading(&mut self) -> Option<Box<Loading>> {
+        self.loading.take()
+    }
+
+    pub(crate) fn put_loading(&mut self, loading: Box<Loading>) {
+        self.loading = Some(loading);
+    }
+
+    /// An operation has ended that has not read a piece.
+    pub(crate) fn handle_loading(&mut self, env: &mut Env, result: &DiskResult) {
         let Some(loading) = &mut self.loading else {
             return;
         };
         loading.is_busy = false;
         match (result, loading.step) {
-            (Ok(bytes), Step::Survey | Step::Load) => {
-                match loading.read(env, stores, scripts, bytes) {
-                    Err(reason) => env.fail(reason),
-                    Ok(false) => {}
-                    Ok(true) if loading.step == Step::Load => loading.step = Step::Settle,
-                    Ok(true) => {
-                        loading.step = Step::Compare;
-                        let survey = loading.loader.survey().clone();
-                        self.events.push(Event::Surveyed(survey.clone().into()));
-                        loading.take_survey(env, env.id(), survey);
-                    }
-                }
-            }
             (Ok(_), Step::SetAside) => loading.step = Step::Cut,
             (Ok(_), Step::Cut) => loading.step = Step::Open,
             (Ok(_), Step::Settle) => {
-                self.log = Some(Box::new(loading.open_log(env)));
+                self.shared.log.open(loading.open_log(env));
                 self.shared
                     .startup
                     .note_loaded(env, loading.loader.replicated());
@@ -319,117 +246,70 @@ impl Durability {
         }
     }
 
-    /// Another shard tells what its log knows of transactions.
-    pub(crate) fn take_survey(&mut self, env: &Env, from: ShardId, survey: Survey) {
-        if let Some(loading) = &mut self.loading {
-            loading.take_survey(env, from, survey);
-        }
-    }
-
     /// The first segment of this run has begun.
     pub(crate) fn log_has_opened(&mut self, env: &Env) {
-        if let (Some(loading), Some(log)) = (&mut self.loading, &mut self.log) {
+        if let (Some(loading), Some(mut log)) = (&mut self.loading, self.shared.log.lock()) {
+            let now = env.now().monotonic;
             log.journal
-                .log_dropped(&loading.loader, env.now().monotonic, log.commit_epoch);
-            loading.step = Step::SettleDropped(log.end());
+                .log_dropped(&loading.loader, now, Log::time_of_frame(env));
+            loading.step = Step::SyncOpening(log.end());
         }
     }
 
-    /// Tells the others once what was decided about earlier runs is durable.
+    /// Tells all shards once the new segment is durable.
     pub(crate) fn go_on_opening(&mut self, env: &Env) {
-        let (Some(loading), Some(log)) = (&mut self.loading, &self.log) else {
-            return;
-        };
-        if let Step::SettleDropped(position) = loading.step
-            && log.journal.synced() >= position
+        if let Some(loading) = &mut self.loading
+            && let Step::SyncOpening(position) = loading.step
+            && self
+                .shared
+                .log
+                .lock()
+                .is_some_and(|log| log.stable() >= position)
         {
-            loading.step = Step::AwaitOthers;
-            loading.opened[env.id().index()] = true;
+            loading.step = Step::Done;
             self.events.push(Event::Opened);
-            self.hold_if_all_opened(env);
+            self.note_opened(env);
         }
     }
 
-    /// Another shard can serve.
-    pub(crate) fn count_opened(&mut self, env: &Env, from: ShardId) {
-        if let Some(loading) = &mut self.loading {
-            loading.opened[from.index()] = true;
-            self.hold_if_all_opened(env);
+    /// The log is open. Requests are held until all shards know it.
+    pub(crate) fn note_opened(&mut self, env: &Env) {
+        if let Some(start) = &mut self.start {
+            start.is_open = true;
+            self.events.push(Event::Ready);
+            self.count_ready(env.id());
         }
     }
 
-    /// If all can serve, requests are held until all know it.
-    fn hold_if_all_opened(&mut self, env: &Env) {
-        let Some(loading) = &mut self.loading else {
-            return;
-        };
-        if loading.step != Step::AwaitOthers || !loading.opened.iter().all(|opened| *opened) {
-            return;
-        }
-        loading.step = Step::AwaitReady;
-        loading.ready[env.id().index()] = true;
-        self.events.push(Event::Ready);
-        self.serve_if_all_ready();
-    }
-
-    /// Another shard knows that all can serve.
+    /// A shard knows that the log is open.
     pub(crate) fn count_ready(&mut self, from: ShardId) {
-        if let Some(loading) = &mut self.loading {
-            loading.ready[from.index()] = true;
-            self.serve_if_all_ready();
+        if let Some(start) = &mut self.start {
+            start.ready[from.index()] = true;
+            if start.ready.iter().all(|ready| *ready) {
+                self.events.push(Event::Loaded);
+            }
         }
     }
 
-    fn serve_if_all_ready(&mut self) {
-        let is_ready = |loading: &Loading| {
-            loading.step == Step::AwaitReady && loading.ready.iter().all(|ready| *ready)
-        };
-        if self.loading.as_deref().is_some_and(is_ready) {
-            self.events.push(Event::Loaded);
-        }
-    }
-
-    /// Ends the start. Returns the position of the data in the replication stream, if it has one.
-    pub(crate) fn finish_loading(&mut self, env: &Env, stores: &Stores) -> Option<Position> {
-        let (loading, log) = (self.loading.take()?, self.log.as_mut()?);
+    /// Ends the start, with so many keys in this shard's store. On shard 0 it returns the position of the data in the replication
+    /// stream, if it has one.
+    pub(crate) fn finish_loading(&mut self, env: &Env, keys: usize) -> Option<Position> {
+        (self.start, self.loaded_keys) = (None, keys as u64);
+        let (loading, mut log) = (self.loading.take()?, self.own_log()?);
+        let now = env.now().monotonic;
         log.is_serving = true;
         log.journal
-            .settle_earlier_runs(env.now().monotonic, log.commit_epoch);
-        let keys = stores.inspect(env.id(), |store| store.keyspace.len());
-        self.loaded_keys = keys.unwrap_or(0) as u64;
+            .settle_earlier_runs(now, Log::time_of_frame(env));
         tracing::info!(
-            shard = env.id().0,
-            keys,
             after_clean_shutdown = log.follows_clean_shutdown,
             "Data loaded from disk: {:.3} seconds",
-            env.now()
-                .monotonic
-                .saturating_since(loading.began)
-                .as_secs_f64()
+            now.saturating_since(loading.began).as_secs_f64()
         );
         loading.loader.replicated().cloned()
     }
 
     /// Whether other shards may be serving clients already.
     pub(crate) fn is_about_to_serve(&self) -> bool {
-        matches!(&self.loading, Some(loading) if loading.step == Step::AwaitReady)
-    }
-}
-
-fn report_judgement(env: &Env, judgement: &Judgement) {
-    let count: usize = judgement.dropped.values().map(BTreeSet::len).sum();
-    if count > 0 || judgement.above.is_some() {
-        env.emit(NodeEvent::TransactionDropped);
-    }
-    if count > 0 && env.id() == ShardId(0) {
-        tracing::warn!(
-            "{count} transactions over several shards were torn by a crash and are dropped"
-        );
-    }
-    if judgement.above.is_some() && env.id() == ShardId(0) {
-        tracing::warn!(
-            "A transaction over several shards was torn by a crash: it and what came after it, which was not durable yet, \
-                 is dropped on all shards"
-        );
+        self.start.as_ref().is_some_and(|start| start.is_open)
     }
 }

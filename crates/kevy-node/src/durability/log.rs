@@ -1,11 +1,12 @@
-//! The open log of one shard.
+//! The open log of the node. Every shard writes frames to it, under one lock; shard 0 does all else with it.
+//!
+//! Whoever holds that lock neither calls the disk nor runs a command, so it is held briefly. No other shard than 0 takes it while
+//! it holds a latch.
 
 use super::Event;
-use super::prerequisites::Prerequisites;
-use super::proxy_sync::ProxySyncs;
+use super::frames::Unsettled;
 use super::reloading::Reloads;
 use super::replicated::Replicated;
-use super::settle::Unsettled;
 use super::snapshots::SnapshotControl;
 use crate::base::Env;
 use bytes::{Bytes, BytesMut};
@@ -13,98 +14,91 @@ use kevy_config::AppendFsync;
 use kevy_log::{
     Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalNews, ShardImage, SyncPolicy,
 };
-use kevy_proto::ids::ShardId;
-use kevy_proto::log::TransactionPart;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
-use std::time::Duration;
 
-/// How many bytes the log may hold back before clients are no longer read.
+/// How many bytes the log may hold back, for the disk or for shard 0, before clients are no longer read.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
 
-/// How long a part is unsynced at most, whatever the policy says.
-const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// What an open shard keeps for its log.
+/// What an open node keeps for its log.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Log {
     pub(super) journal: Journal,
-    pub(super) owner: ShardId,
-    pub(super) prerequisites: Prerequisites,
-    pub(super) proxy_syncs: ProxySyncs,
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
     /// What replies wait for of replicas, if they do.
     pub(super) replicated: Option<Replicated>,
     pub(super) unsettled: Unsettled,
-    /// The epoch of the last commit group in the log.
-    pub(super) commit_epoch: u64,
-    /// The epoch at the start of the process.
-    pub(super) first_epoch: u64,
-    /// All shards are loaded.
+    /// Operations of the journal that have not ended.
+    pub(super) operations: usize,
+    /// The log is ending, and no further operation begins.
+    pub(super) is_stopped: bool,
+    /// The data is loaded.
     pub(super) is_serving: bool,
-    /// The logs of all shards ended with a clean shutdown before this run.
+    /// The log ended with a clean shutdown before this run.
     pub(crate) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
-    /// What the other shards were last told of its disk.
+    /// What the election was last told of the disk.
     is_sick: bool,
     /// Its entries are replicated.
     pub(super) is_streamed: bool,
+    /// A replica is connected or waited for, so shard 0 is woken for every frame.
+    pub(super) has_readers: bool,
+    /// The offset of the last entry in the stream.
+    pub(super) stream_offset: u64,
     /// Entries that replication has not taken yet.
     pub(super) appended: VecDeque<Appended>,
-
-    /// When a sync is asked for if somebody waits for one, whatever the policy says.
-    settle_at: Instant,
+    pub(super) appended_bytes: usize,
     pub(super) events: Vec<Event>,
 }
 
-/// Something for the replication stream.
+/// An entry for the replication stream.
 #[derive(Debug)]
-pub(crate) enum Appended {
-    Entry {
-        entry: Bytes,
-        /// Where the log ends behind it.
-        end: u64,
-        part: Option<TransactionPart>,
-    },
-    Cut(u64),
+pub(crate) struct Appended {
+    pub(crate) entry: Bytes,
+    /// Where the log ends behind it.
+    pub(crate) end: u64,
 }
 
 impl Log {
-    pub(super) fn new(journal: Journal, fsync: AppendFsync, first_epoch: u64, env: &Env) -> Self {
+    pub(super) fn new(journal: Journal, env: &Env) -> Self {
+        let fsync = env.settings().persistence.appendfsync;
         let mut opened = Self {
             journal,
             snapshots: SnapshotControl::new(env.now()),
-            owner: env.id(),
-            prerequisites: Prerequisites::default(),
-            proxy_syncs: ProxySyncs::default(),
             reloads: VecDeque::new(),
             fsync,
             replicated: None,
             unsettled: Unsettled::default(),
-            commit_epoch: first_epoch,
-            first_epoch,
+            operations: 0,
+            is_stopped: false,
             is_serving: false,
             follows_clean_shutdown: false,
             gives_up_at: None,
             is_sick: false,
             is_streamed: false,
+            has_readers: false,
+            stream_offset: 0,
             appended: VecDeque::new(),
-
-            settle_at: Instant::default(),
+            appended_bytes: 0,
             events: Vec::new(),
         };
         opened.set_policy(fsync);
         opened
     }
 
-    /// `may_lack_writes`: what this shard's member of a group with scopes says, once it runs.
+    /// What the header of a frame says about when its entries were made, in Unix milliseconds.
+    #[inline]
+    pub(super) fn time_of_frame(env: &Env) -> u64 {
+        env.now().unix.0.max(0).cast_unsigned()
+    }
+
+    /// `may_lack_writes`: what this node's member of a group with scopes says, once it runs.
     pub(crate) fn note_member_at_shutdown(&mut self, env: &Env, may_lack_writes: Option<bool>) {
-        let has_member = env.id() == ShardId(0) && env.settings().has_scopes();
-        let at_start = has_member && !self.follows_clean_shutdown;
+        let at_start = env.settings().has_scopes() && !self.follows_clean_shutdown;
         self.journal
             .set_may_lack_writes(may_lack_writes.unwrap_or(at_start));
     }
@@ -124,40 +118,19 @@ impl Log {
         self.fsync == AppendFsync::Always
     }
 
-    /// Up to where replies may tell of the log.
-    pub(super) fn settled(&self) -> u64 {
-        let replicated = self
-            .replicated
-            .as_ref()
-            .map_or(u64::MAX, Replicated::settled);
-        self.safe().min(replicated)
-    }
-
     /// Appends an entry that replication does not count, or counts by itself.
     pub(crate) fn append(&mut self, env: &Env, push: impl FnOnce(&mut BytesMut)) {
         self.journal
-            .append(env.now().monotonic, self.commit_epoch, push);
+            .append(env.now().monotonic, Self::time_of_frame(env), push);
     }
 
     pub(crate) fn end(&self) -> u64 {
         self.journal.end()
     }
 
-    /// Asks for a sync of the log and its prerequisites.
+    /// Asks for a sync, whatever the policy says.
     pub(crate) fn request_sync(&mut self) {
-        self.prerequisites.want(self.journal.end());
         self.journal.request_sync();
-    }
-
-    /// Asks for a sync if a commit group has waited for one for a while, whatever the policy says.
-    pub(crate) fn settle_if_due(&mut self, env: &Env) {
-        let now = env.now().monotonic;
-        if now >= self.settle_at {
-            self.settle_at = now + SETTLE_INTERVAL;
-            if self.unsettled.unsynced_parts() > 0 {
-                self.request_sync();
-            }
-        }
     }
 
     /// Tells the election or the scopes when the disk falls sick, and when it recovers.
@@ -175,6 +148,7 @@ impl Log {
         task: DiskTask,
         result: DiskResult,
     ) -> JournalNews {
+        self.operations -= 1;
         self.journal.handle_done(task, result, env.now().monotonic)
     }
 
@@ -183,10 +157,9 @@ impl Log {
         self.journal.fault()
     }
 
-    /// Whether the log or a snapshot holds so much back that clients must wait.
-    pub(crate) fn is_congested(&self) -> bool {
-        self.journal.held_bytes() > HELD_BYTES
-            || (self.snapshots.backlog.is_full && self.journal.has_snapshot())
+    /// Whether the log holds so much back that clients must wait.
+    pub(super) fn is_congested(&self) -> bool {
+        self.journal.held_bytes().max(self.appended_bytes as u64) > HELD_BYTES
     }
 
     /// From now on [`Log::poll_appended`] hands out every entry.
@@ -195,7 +168,20 @@ impl Log {
     }
 
     pub(crate) fn poll_appended(&mut self) -> Option<Appended> {
-        self.appended.pop_front()
+        let appended = self.appended.pop_front()?;
+        self.appended_bytes -= appended.entry.len();
+        Some(appended)
+    }
+
+    /// The stream has taken every entry, and ends at `offset`.
+    pub(crate) fn set_stream_offset(&mut self, offset: u64) {
+        assert!(self.appended.is_empty(), "the stream has all entries");
+        self.stream_offset = offset;
+    }
+
+    /// Says whether anybody waits for new entries of the stream.
+    pub(crate) fn set_has_readers(&mut self, has_readers: bool) {
+        self.has_readers = has_readers;
     }
 
     /// Keeps the files of the present state, for a checkpoint.
@@ -231,11 +217,7 @@ impl Log {
 
     pub(super) fn check(&self) {
         assert!(self.stable() <= self.written() && self.written() <= self.end());
-        assert!(self.commit_epoch >= self.first_epoch);
-        assert!(
-            self.appended.is_empty() && self.events.is_empty(),
-            "both are taken in the turn that made them"
-        );
+        assert!(self.events.is_empty(), "they are taken with the lock");
         self.unsettled.check(self.end());
     }
 }

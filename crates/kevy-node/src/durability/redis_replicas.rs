@@ -184,10 +184,8 @@ impl RedisReplica {
             return Ok(false);
         }
         // As any reply, it tells nothing that a crash or a failover could still undo.
-        for (id, commit) in env.all_shards().zip(&open.commits) {
-            if !stores.watermark(id).is_settled(*commit) {
-                session.dependencies.add(id, *commit, None);
-            }
+        if !stores.watermark().is_settled(open.epoch) {
+            session.dependencies.add(open.epoch, None);
         }
         drop(open);
         pieces

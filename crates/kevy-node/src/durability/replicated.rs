@@ -14,14 +14,12 @@ use std::collections::VecDeque;
 /// What is logged and not on enough replicas.
 #[derive(Debug, Default)]
 pub(super) struct Replicated {
-    /// Where the log ended behind an entry of the stream, and when it was logged; in order, one for each turn.
+    /// Where the log ended behind an entry of the stream, and when it was logged; in order.
     waiting: VecDeque<Waiting>,
     /// Where the log ended behind the last that is.
     up_to: u64,
     /// How many of the first of `waiting` are abandoned.
     abandoned: usize,
-    /// What the next entry waits for of the followers of scopes.
-    written: Written,
 }
 
 #[derive(Clone, Debug)]
@@ -58,17 +56,6 @@ impl Replicated {
         }
     }
 
-    fn note(&mut self, waiting: Waiting, is_new_turn: bool) {
-        let may_join = !is_new_turn && self.oldest().is_some();
-        match self.waiting.back_mut() {
-            Some(last) if may_join => {
-                (last.end, last.offset) = (waiting.end, waiting.offset);
-                last.written.merge(&waiting.written);
-            }
-            Some(_) | None => self.waiting.push_back(waiting),
-        }
-    }
-
     /// Enough replicas have all entries up to `offset`, and the log up to `end` may be told of.
     fn settle(&mut self, offset: u64, end: u64) {
         self.settle_while(|waiting| waiting.offset <= offset && waiting.end <= end);
@@ -83,31 +70,16 @@ impl Replicated {
 }
 
 impl Log {
-    /// An entry of the stream was logged: the log ends at `end` now.
-    pub(crate) fn await_replicas_of(
-        &mut self,
-        env: &Env,
-        end: u64,
-        offset: u64,
-        is_new_turn: bool,
-    ) {
-        let since = env.now().monotonic;
+    /// The last entry of the log is the last of the stream. Its commits have written this much to the feeds of scopes.
+    pub(super) fn await_replicas(&mut self, env: &Env, written: Written) {
+        let waiting = Waiting {
+            end: self.end(),
+            offset: self.stream_offset,
+            since: env.now().monotonic,
+            written,
+        };
         if let Some(replicated) = &mut self.replicated {
-            let written = std::mem::take(&mut replicated.written);
-            let waiting = Waiting {
-                end,
-                offset,
-                since,
-                written,
-            };
-            replicated.note(waiting, is_new_turn);
-        }
-    }
-
-    /// The commits that are logged next have written this much to the feeds of scopes.
-    pub(super) fn await_followers_of(&mut self, written: &Written) {
-        if let Some(replicated) = &mut self.replicated {
-            replicated.written.merge(written);
+            replicated.waiting.push_back(waiting);
         }
     }
 
@@ -162,35 +134,44 @@ impl Log {
             .is_some_and(|due| due <= env.now().monotonic)
     }
 
+    /// On any shard: lets what needs only the lease go on, so that it does not wait for shard 0.
+    pub(crate) fn note_leased(&mut self, env: &Env, lease: Lease) {
+        let needs_no_replica = env.settings().replication.min_replicas_to_write == 0;
+        if needs_no_replica
+            && self
+                .replicated
+                .as_ref()
+                .is_some_and(|of| !of.has_abandoned())
+        {
+            self.note_replicated(env, (lease, None), |_, _| 0);
+        }
+    }
+
     /// When [`Log::note_replicated`] is due.
     pub(crate) fn replicated_deadline(&self, env: &Env) -> Option<Instant> {
         let replicated = self.replicated.as_ref()?;
         Some(replicated.oldest()? + env.max_lag())
     }
 
-    /// This node has lost its right to write: nothing waits for replicas any more. This shard's store is latched.
-    pub(crate) fn give_up_on_replicas(&mut self, env: &mut Env, stores: &mut Stores) {
+    /// This node has lost its right to write: nothing waits for replicas any more.
+    pub(crate) fn give_up_on_replicas(&mut self, env: &mut Env, stores: &Stores) {
         self.abandon_unreplicated(env, stores);
         if let Some(replicated) = &mut self.replicated {
             replicated.show_abandoned(u64::MAX);
         }
     }
 
-    /// What waits will not be acknowledged: whoever waits for it is disconnected. This shard's store is latched.
-    pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &mut Stores) {
-        let sequence = stores.own().log.sequence();
+    /// What waits will not be acknowledged: whoever waits for it is disconnected.
+    pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &Stores) {
+        let epoch = self.unsettled.logged();
         let replicated = self.replicated.as_mut();
         let Some(replicated) = replicated.filter(|replicated| replicated.oldest().is_some()) else {
             return;
         };
         replicated.abandoned = replicated.waiting.len();
         tracing::warn!(
-            shard = env.id().0,
             "Disconnecting clients whose writes were not acknowledged within min_replicas_max_lag_ms. Check the replicas and the quorum"
         );
-        let waiting = stores.watermark(env.id()).give_up(sequence);
-        for shard in waiting.into_iter().chain([env.id()]) {
-            env.wake(shard);
-        }
+        stores.watermark().give_up(epoch, |shard| env.wake(shard));
     }
 }

@@ -9,15 +9,14 @@ use std::time::Duration;
 /// Before each pass the scrub rests for as long as it takes to read this much. Otherwise it would read small files all the time.
 const PAUSE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What the scrubs of all shards have done since they started.
+/// What the scrub has done since the start.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScrubReport {
     pub(crate) read_bytes: u64,
-    /// Counted for each shard.
     pub(crate) passes: u64,
     pub(crate) damaged_files: u64,
-    /// Shards whose damaged file no snapshot has replaced yet.
-    pub(crate) damaged_shards: u64,
+    /// No snapshot has replaced the damaged file yet.
+    pub(crate) is_damaged: bool,
 }
 
 pub(super) type SharedScrubs = Mutex<ScrubReport>;
@@ -25,14 +24,14 @@ pub(super) type SharedScrubs = Mutex<ScrubReport>;
 #[derive(Debug)]
 pub(super) struct Scrubbing {
     scrub: Scrub,
-    /// This shard counts in [`ScrubReport::damaged_shards`].
+    /// As [`ScrubReport::is_damaged`].
     is_damaged: bool,
 }
 
 impl Scrubbing {
-    pub(super) fn new(shards: u16) -> Self {
+    pub(super) fn new() -> Self {
         let mut scrub = Scrub::default();
-        scrub.pause(PAUSE_BYTES / u64::from(shards.max(1)));
+        scrub.pause(PAUSE_BYTES);
         Self {
             scrub,
             is_damaged: false,
@@ -50,9 +49,12 @@ impl Durability {
         // A log that is being switched on or off has no layout.
         let counts = !self.saves_dumps() && !self.is_closing();
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
-        let log = self.log.as_mut().filter(|log| log.is_serving && counts);
+        let log = (self.is_owner && counts)
+            .then(|| self.shared.log.lock())
+            .flatten();
+        let log = log.filter(|log| log.is_serving);
         let rate = u128::from(env.startup().scrub_rate);
-        let bytes = (rate * interval.as_millis()).div_ceil(1000 * u128::from(env.shards()));
+        let bytes = (rate * interval.as_millis()).div_ceil(1000);
         scrub.grant(if log.is_some() {
             u64::try_from(bytes).unwrap_or(u64::MAX)
         } else {
@@ -61,13 +63,10 @@ impl Durability {
         let damaged = log.filter(|log| scrub.needs_snapshot(&log.journal));
         if *is_damaged && damaged.is_none() {
             *is_damaged = false;
-            self.shared.scrubs.lock().damaged_shards -= 1;
-            tracing::warn!(
-                shard = env.id().0,
-                "A snapshot has replaced the damaged file"
-            );
+            self.shared.scrubs.lock().is_damaged = false;
+            tracing::warn!("A snapshot has replaced the damaged file");
         }
-        if let Some(log) = damaged
+        if let Some(mut log) = damaged
             && !log.is_saving()
             && log.journal.allows_automatic_snapshot(env.now().monotonic)
         {
@@ -82,7 +81,7 @@ impl Durability {
             return None;
         }
         // A reload uses the same task.
-        let log = self.log.as_ref().filter(|log| !log.is_reloading())?;
+        let log = self.shared.log.lock().filter(|log| !log.is_reloading())?;
         self.scrubbing.scrub.poll(&log.journal)
     }
 
@@ -94,12 +93,12 @@ impl Durability {
     /// It has ended.
     pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
-        let journal = self.log.as_ref().map(|log| &log.journal);
+        let log = self.shared.log.lock();
+        let journal = log.as_ref().map(|log| &log.journal);
         let news = scrub.handle(journal, result);
         if let ScrubNews::Damaged(damage) = &news {
             env.emit(NodeEvent::DamageFound);
             tracing::error!(
-                shard = env.id().0,
                 "The scrub has found damage: {damage}. The file is replaced from memory. Check the disk"
             );
         }
@@ -108,11 +107,11 @@ impl Durability {
         report.damaged_files += u64::from(matches!(news, ScrubNews::Damaged(_)));
         if !*is_damaged && journal.is_some_and(|journal| scrub.needs_snapshot(journal)) {
             *is_damaged = true;
-            report.damaged_shards += 1;
+            report.is_damaged = true;
         }
         if news == ScrubNews::Passed {
             report.passes += 1;
-            scrub.pause(PAUSE_BYTES / u64::from(env.shards()));
+            scrub.pause(PAUSE_BYTES);
         }
     }
 

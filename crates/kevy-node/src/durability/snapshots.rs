@@ -1,38 +1,21 @@
-//! When snapshots are taken, and the shard's part in taking them: `BGSAVE`, `BGREWRITEAOF`, `SAVE`, a log that has grown.
+//! When snapshots are taken, and shard 0's part in writing them: `BGSAVE`, `BGREWRITEAOF`, `SAVE`, a log that has grown.
 //!
-//! A snapshot begins under the store's latch, with all of its commits in the log. From then on
-//! each turn writes some entries, and whatever is about to be changed first.
+//! A snapshot begins with every store latched and all commits in the log, and gets its keys from a [`Walk`].
 
 use super::Event;
-use super::backlog::Backlog;
 use super::log::Log;
+use super::walk::{Walk, Walked};
 use crate::base::{Caller, Env, NodeEvent, Reply};
-use crate::scripting::Scripts;
-use crate::store::{Store, Stores, Waiting};
-use kevy_engine::keyspace::SnapshotProgress;
 use kevy_log::DiskFault;
-
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::{Instant, Now};
 use std::time::Duration;
 
-/// How many entries are written at a time.
-const ENTRIES_PER_STEP: usize = 64;
 /// How much longer a shutdown waits for a disk that fails than for clients.
 const LOG_GRACE: Duration = Duration::from_secs(5);
 /// The end of that time, which is long enough for one more attempt.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
-/// How long a turn writes entries, unless turns are long anyway.
-const TIME_PER_TURN: Duration = Duration::from_micros(300);
-/// How many times as long it then leaves the shard to its clients.
-const REST_FACTOR: u32 = 3;
-/// By how much long turns stretch that time at most.
-const STRETCH_MAX: u32 = 128;
-/// How many steps a turn takes at most in [`TIME_PER_TURN`].
-const STEPS_PER_TURN: usize = 32;
-/// By how much the keys may grow in small pages during a snapshot: one huge page.
-const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,16 +26,12 @@ pub enum SaveKind {
     Rewrite,
 }
 
-/// What a shard knows of its snapshots.
+/// What the node knows of its snapshots.
 #[derive(Debug)]
 pub(crate) struct SnapshotControl {
     wanted: Option<SaveKind>,
-    /// A place in the queue of locks was taken.
-    is_queued: bool,
     /// Why the one under way is taken, and since when.
     running: Option<(SaveKind, Instant)>,
-    /// Where the log ended when the one under way began.
-    position: u64,
     /// Who is to be told when the one that is wanted or under way has ended.
     callers: Vec<Caller>,
     pub(super) report: SaveReport,
@@ -61,21 +40,7 @@ pub(crate) struct SnapshotControl {
     changes_before: u64,
     /// The same for the last one that succeeded.
     changes_saved: u64,
-    /// The memory of the keys when the last one began.
-    used_bytes_before: usize,
-    /// How long the shard's last turn took.
-    last_turn: Duration,
-    /// When the walk over the keys goes on.
-    next_walk: Instant,
-    pub(super) backlog: Backlog,
-}
-
-/// One turn's share of the walk over the keys.
-#[derive(Debug)]
-pub(crate) struct Walk {
-    began: Instant,
-    time: Duration,
-    steps_left: usize,
+    walk: Option<Walk>,
 }
 
 /// What `INFO` and `LASTSAVE` tell.
@@ -116,9 +81,7 @@ impl SnapshotControl {
     pub(crate) fn new(now: Now) -> Self {
         Self {
             wanted: None,
-            is_queued: false,
             running: None,
-            position: 0,
             callers: Vec::new(),
             failed_rewrites: 0,
             report: SaveReport {
@@ -127,17 +90,8 @@ impl SnapshotControl {
             },
             changes_before: 0,
             changes_saved: 0,
-            used_bytes_before: 0,
-            last_turn: Duration::ZERO,
-            next_walk: now.monotonic,
-            backlog: Backlog::default(),
+            walk: None,
         }
-    }
-
-    /// The factor on [`TIME_PER_TURN`] that keeps the snapshot's share of the time when clients make turns long.
-    fn stretch(&self) -> u32 {
-        let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
-        (self.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX)
     }
 
     /// Whether one is under way or about to be.
@@ -147,18 +101,6 @@ impl SnapshotControl {
 }
 
 impl Log {
-    /// A snapshot cannot be undone, so it takes the place of the log only once all that it holds is stable.
-    pub(super) fn settle_snapshot(&mut self) {
-        if self.journal.snapshot_number().is_some() {
-            self.prerequisites.want(self.snapshots.position);
-        }
-        if let Some(number) = self.journal.snapshot_number()
-            && self.stable() >= self.snapshots.position
-        {
-            self.journal.settle_snapshot(number);
-        }
-    }
-
     /// Wants a snapshot; `caller` is told when it has ended.
     pub(crate) fn want_snapshot(&mut self, kind: SaveKind, caller: Option<Caller>) {
         let control = &mut self.snapshots;
@@ -168,14 +110,14 @@ impl Log {
         control.callers.extend(caller);
     }
 
-    /// What this shard knows of its snapshots and its log.
-    pub(super) fn save_report(&self, env: &Env, stores: &Stores) -> Option<SaveReport> {
+    /// What is known of the snapshots and the log, after so many `changes` of all stores.
+    pub(super) fn save_report(&self, env: &Env, changes: u64) -> SaveReport {
         let control = &self.snapshots;
         let (log_bytes, base_bytes) = self.journal.sizes();
         let now = env.now().monotonic;
         let running = control.running;
-        Some(SaveReport {
-            changes_since: stores.inspect(env.id(), Store::changes)? - control.changes_saved,
+        SaveReport {
+            changes_since: changes.saturating_sub(control.changes_saved),
             running: running.map(|(kind, since)| (kind, now.saturating_since(since))),
             is_scheduled: control.wanted.is_some(),
             log_bytes,
@@ -183,7 +125,7 @@ impl Log {
             held_bytes: self.journal.held_bytes(),
             has_write_fault: self.fault().is_some(),
             ..control.report.clone()
-        })
+        }
     }
 
     /// Whether a snapshot is under way here, or about to be.
@@ -191,81 +133,44 @@ impl Log {
         self.snapshots.is_active()
     }
 
-    /// Goes on with a snapshot. Once a turn. Returns the walk that is due; `is_in_use` if replication walks over the keys, or replaces them.
-    pub(crate) fn drive_snapshot(&mut self, env: &Env, is_in_use: bool) -> Option<Walk> {
-        let control = &mut self.snapshots;
-        if self.journal.has_snapshot() {
-            let stretch = control.stretch();
-            return (control.next_walk <= env.now().monotonic).then(|| Walk {
-                began: env.clock(),
-                time: TIME_PER_TURN * stretch,
-                steps_left: STEPS_PER_TURN * stretch as usize,
-            });
-        }
-        if control.wanted.is_some()
-            && !control.is_queued
-            && self.journal.may_begin_snapshot()
-            && self.is_serving
-            && !is_in_use
-        {
-            control.is_queued = true;
-            self.events.push(Event::Claim(Waiting::Snapshot));
-        }
-        None
+    /// Why a snapshot is to begin now, if one is.
+    pub(crate) fn due_snapshot(&self) -> Option<SaveKind> {
+        let may_begin = self.journal.may_begin_snapshot() && self.is_serving;
+        self.snapshots.wanted.filter(|_| may_begin)
     }
 
-    pub(crate) fn note_turn(&mut self, took: Duration) {
-        self.snapshots.last_turn = took;
+    /// The snapshot that was wanted is about to begin.
+    pub(crate) fn take_due_snapshot(&mut self) -> Option<SaveKind> {
+        let kind = self.due_snapshot()?;
+        self.snapshots.wanted = None;
+        Some(kind)
     }
 
-    /// No transaction is under way here: the snapshot is of this moment, which is `position` as replication counts it.
-    pub(crate) fn begin_snapshot_now(
-        &mut self,
-        env: &Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
-        is_in_use: bool,
-        position: Option<&Position>,
-    ) {
-        self.snapshots.is_queued = false;
-        // A segment may have become full meanwhile: then it is tried again when the next has begun.
-        if self.journal.may_begin_snapshot()
-            && !is_in_use
-            && let Some(kind) = self.snapshots.wanted.take()
-        {
-            self.begin_saving(env, stores, scripts, kind, position);
-        }
-    }
-
-    /// Begins to write the keys as they are now. `position` is what they are as replication counts it.
+    /// Begins to write what `walk` brings: the state behind the log's end, after so many `changes`. `position` is what that state is
+    /// as replication counts it.
     pub(crate) fn begin_saving(
         &mut self,
         env: &Env,
-        stores: &mut Stores,
-        scripts: &mut Scripts,
+        (walk, changes): (Walk, u64),
+        libraries: &[RequestBuffer],
         kind: SaveKind,
         position: Option<&Position>,
     ) {
-        let changes = stores.own().changes();
-        let libraries = scripts.library_effects();
-        let now = env.now().monotonic;
-        let Self {
-            journal, snapshots, ..
-        } = self;
-        journal.begin_snapshot(position);
-
-        journal.push_entries(libraries.iter().map(RequestBuffer::args));
-        stores.own().keyspace.begin_file_snapshot(env.now().unix);
-        snapshots.used_bytes_before = stores.own().keyspace.used_bytes();
-        snapshots.running = Some((kind, now));
-        snapshots.changes_before = changes;
-        snapshots.position = journal.end();
-        self.repeat_prerequisites(env);
+        self.journal.begin_snapshot(position);
+        self.journal
+            .push_entries(libraries.iter().map(RequestBuffer::args));
+        // The segment before it is synced first, and the log has nothing that recovery could drop.
+        if let Some(number) = self.journal.snapshot_number() {
+            self.journal.settle_snapshot(number);
+        }
+        let control = &mut self.snapshots;
+        (control.walk, control.changes_before) = (Some(walk), changes);
+        control.running = Some((kind, env.now().monotonic));
     }
 
-    /// Whether a file is being written, or about to be.
+    /// Whether a file is being written.
     pub(crate) fn is_file_snapshot_under_way(&self) -> bool {
-        self.snapshots.running.is_some() || self.snapshots.is_queued
+        self.snapshots.running.is_some()
     }
 
     /// The keys are replaced: a file of the old ones is of no use.
@@ -275,61 +180,31 @@ impl Log {
         }
     }
 
-    /// The log is ending: no snapshot is taken, and who waits for one is told that it failed. This shard's store is latched.
-    pub(super) fn cancel_snapshots(&mut self, stores: &mut Stores) {
+    /// The log is ending: no snapshot is taken, and who waits for one is told that it failed.
+    pub(super) fn cancel_snapshots(&mut self) {
         self.journal.abandon_snapshot();
-        stores.own().keyspace.abandon_snapshot();
         let control = &mut self.snapshots;
         (control.wanted, control.running) = (None, None);
-        control.backlog = Backlog::default();
+        control.walk = None;
         let failure = |caller| Event::Reply(caller, Reply::Count(1));
         self.events.extend(control.callers.drain(..).map(failure));
     }
 
-    /// Writes some entries of this shard's store, which is latched, and releases it. Returns whether the walk goes on in this turn.
-    pub(crate) fn write_entries(
-        &mut self,
-        env: &Env,
-        stores: &mut Stores,
-        walk: &mut Walk,
-    ) -> bool {
-        // Snapshots are frequent while a keyspace is filled, and its lookups need the huge pages.
-        let used_bytes = stores.own().keyspace.used_bytes();
-        if used_bytes <= self.snapshots.used_bytes_before + SMALL_PAGES_BYTES {
-            stores.suspend_huge_pages();
-        }
-        // If the disk is slow the walk pauses, and what clients touch meanwhile is written ahead.
-        let backlog = &mut self.snapshots.backlog;
-        backlog.is_full = !self.journal.wants_entries() && Backlog::is_at_limit(env, stores.own());
-        if !self.journal.wants_entries() {
-            return false;
-        }
-        let mut effects = backlog.take_buffer();
-        let progress = stores
-            .own()
-            .keyspace
-            .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
-        if cfg!(feature = "mutations") && stores.own().keyspace.is_snapshot_in_pieces() {
-            env.emit(NodeEvent::SnapshotInPieces);
-        }
-        stores.release();
-        self.journal.push_entries(effects.iter());
-        self.snapshots.backlog.keep_buffer(effects);
-        match progress {
-            SnapshotProgress::Running => {
-                let clock = env.clock();
-                let took = clock.saturating_since(walk.began);
-                if took >= walk.time {
-                    // A backlog takes long to write, and would grow again during as long a rest.
-                    self.snapshots.next_walk = clock + took.min(2 * walk.time) * REST_FACTOR;
+    /// Puts what the walk has brought into the file, as far as that takes it.
+    pub(crate) fn write_entries(&mut self) {
+        while self.journal.wants_entries()
+            && let Some(walk) = &self.snapshots.walk
+        {
+            match walk.poll(|effects| self.journal.push_entries(effects.iter())) {
+                Walked::Step => {}
+                Walked::Nothing => return,
+                Walked::Complete(keys) => {
+                    self.journal.complete_snapshot(keys);
+                    self.snapshots.walk = None;
                 }
-                walk.steps_left -= 1;
-                return took < walk.time && walk.steps_left > 0;
+                Walked::Gone => self.begin_snapshot_anew(),
             }
-            SnapshotProgress::Complete(keys) => self.journal.complete_snapshot(keys),
-            SnapshotProgress::Gone => self.begin_snapshot_anew(),
         }
-        false
     }
 
     /// All keys were removed: the snapshot would be of a state that nobody needs. One that is complete and about to be adopted
@@ -339,7 +214,7 @@ impl Log {
             return;
         }
         let control = &mut self.snapshots;
-        control.backlog = Backlog::default();
+        control.walk = None;
         if let Some((kind, _)) = control.running.take() {
             control.wanted.get_or_insert(kind);
         }
@@ -350,17 +225,11 @@ impl Log {
         self.snapshots.failed_rewrites
     }
 
-    /// A snapshot has ended. This shard's store is latched.
-    pub(crate) fn end_snapshot(
-        &mut self,
-        env: &Env,
-        stores: &mut Stores,
-        fault: Option<&DiskFault>,
-    ) {
+    /// A snapshot has ended.
+    pub(crate) fn end_snapshot(&mut self, env: &Env, fault: Option<&DiskFault>) {
         let now = env.now();
-        stores.own().keyspace.abandon_snapshot();
         let control = &mut self.snapshots;
-        control.backlog = Backlog::default();
+        control.walk = None;
         let Some((kind, since)) = control.running.take() else {
             return;
         };
@@ -386,7 +255,6 @@ impl Log {
             }
             Some(fault) => {
                 tracing::error!(
-                    shard = env.id().0,
                     "Writing a snapshot failed: {fault}. Check the disk and its free space"
                 );
             }
@@ -406,13 +274,10 @@ impl Log {
         }
     }
 
-    /// Looks whether a snapshot is due. This shard's store is latched.
-    pub(crate) fn want_snapshot_if_due(&mut self, env: &Env, stores: &mut Stores) {
-        let derived_bytes = stores.own().keyspace.take_derived_bytes();
+    /// Looks whether a snapshot is due after so many `changes`. Derived effects have read `derived_bytes` since the last call.
+    pub(super) fn want_snapshot_if_due(&mut self, env: &Env, changes: u64, derived_bytes: u64) {
         self.journal.count_derived_bytes(derived_bytes);
-        let Some(report) = self.save_report(env, stores) else {
-            return;
-        };
+        let report = self.save_report(env, changes);
         if self.snapshots.is_active()
             || !self.is_serving
             || !self.journal.allows_automatic_snapshot(env.now().monotonic)
@@ -420,13 +285,13 @@ impl Log {
             return;
         }
         let settings = &env.settings().persistence;
-        let shards = u64::from(env.shards());
         let percentage = u64::from(settings.auto_aof_rewrite_percentage);
 
         let since = env.now().unix.0 / 1000 - report.last_save_seconds;
-        let is_due = settings.save.iter().any(|point| {
-            since >= point.seconds as i64 && report.changes_since >= point.changes.div_ceil(shards)
-        });
+        let is_due = settings
+            .save
+            .iter()
+            .any(|point| since >= point.seconds as i64 && report.changes_since >= point.changes);
         if is_due && report.changes_since > 0 {
             self.want_snapshot(SaveKind::Save, None);
         } else if self
@@ -437,15 +302,22 @@ impl Log {
         }
     }
 
-    /// When the disk, or a snapshot, needs a turn at the latest.
-    pub(crate) fn disk_deadline(&self, env: &Env) -> Option<Instant> {
-        if self.prerequisites.has_requests() {
-            return Some(env.now().monotonic);
-        }
-        if self.journal.wants_entries() {
-            return Some(self.snapshots.next_walk.max(env.now().monotonic));
-        }
-        self.journal.deadline()
+    /// When the disk, or a snapshot, needs a turn of shard 0 at the latest.
+    pub(super) fn disk_deadline(&self) -> Option<Instant> {
+        let has_entries = self.journal.wants_entries()
+            && self
+                .snapshots
+                .walk
+                .as_ref()
+                .is_some_and(|walk| walk.has_steps() || walk.is_over());
+        has_entries
+            .then(Instant::default)
+            .or_else(|| self.journal.deadline())
+    }
+
+    /// How many changes the last complete snapshot holds.
+    pub(super) fn changes_saved(&self) -> u64 {
+        self.snapshots.changes_saved
     }
 
     /// Whether a shutdown may end: everything is durable, or the disk has failed for a while after `until`.
@@ -458,7 +330,10 @@ impl Log {
         if self.snapshots.is_active() && env.now().monotonic < until {
             return false;
         }
-        if self.journal.close(env.now().monotonic, self.commit_epoch) {
+        if self
+            .journal
+            .close(env.now().monotonic, Self::time_of_frame(env))
+        {
             return true;
         }
         let now = env.now().monotonic;

@@ -1,50 +1,43 @@
-//! One shard's log begins or ends while the shard serves (`CONFIG SET appendonly`).
+//! The log begins or ends while the node serves (`CONFIG SET appendonly`).
 
 use super::log::Log;
 use super::{Durability, Event};
 use crate::base::{Caller, Env, Reply};
-use crate::store::Stores;
 use kevy_log::{Files, Journal, JournalConfig, Manifest, Survey, SyncPolicy};
-
-/// A log that is ending.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Closing {
-    caller: Caller,
-    /// No further operation begins.
-    is_stopped: bool,
-}
+use kevy_proto::ids::ShardId;
 
 impl Durability {
-    /// Begins an empty log. It lacks the keys, and so must not count before a snapshot has taken the place of its beginning.
+    /// Logs this shard's commands from now on. Shard 0 begins an empty log, which lacks the keys, and so must not count before a
+    /// snapshot has taken the place of its beginning.
     pub(crate) fn begin_log(&mut self, env: &mut Env, generation: u64, run: u64) {
+        self.has_log = true;
+        env.settings_mut().persistence.aof = true;
+        if !self.is_owner {
+            return;
+        }
         let config = JournalConfig {
             files: Files { generation },
             // This segment is never written: a journal begins behind the last one.
             manifest: Manifest {
-                shard: env.id(),
-                shards: env.shards(),
+                shard: ShardId(0),
+                shards: 1,
                 snapshot: None,
                 segments: (1, 1),
             },
             run,
         };
-        let (now, policy) = (env.now(), SyncPolicy::EverySecond);
-        let mut journal = Journal::new(config, policy, 0, Survey::default(), 0, now.monotonic);
+        let (now, policy) = (env.now().monotonic, SyncPolicy::EverySecond);
+        let mut journal = Journal::new(config, policy, 0, Survey::default(), 0, now);
         journal.limit_files(self.largest_file_bytes);
-        let mut log = Log::new(journal, env.settings().persistence.appendfsync, 1, env);
+        journal.settle_earlier_runs(now, Log::time_of_frame(env));
+        let mut log = Log::new(journal, env);
         log.is_serving = true;
-        log.journal
-            .settle_earlier_runs(now.monotonic, log.commit_epoch);
-        self.log = Some(Box::new(log));
-        env.settings_mut().persistence.aof = true;
+        self.shared.log.open(log);
     }
 
     /// Ends the log once it is durable, or fails. Writes are paused on all shards. `caller` is told 1 if it failed.
     pub(crate) fn close_log(&mut self, caller: Caller) {
-        self.closing = Some(Closing {
-            caller,
-            is_stopped: false,
-        });
+        self.closing = Some(caller);
     }
 
     #[inline]
@@ -52,32 +45,38 @@ impl Durability {
         self.closing.is_some()
     }
 
-    pub(super) fn is_journal_stopped(&self) -> bool {
-        self.closing.is_some_and(|closing| closing.is_stopped)
-    }
-
-    /// Goes on with that; says whether the log has ended. This shard's store is latched, with all of its commits in the log.
-    pub(crate) fn advance_closing(&mut self, env: &mut Env, stores: &mut Stores) -> bool {
-        let (Some(closing), Some(log)) = (&mut self.closing, &mut self.log) else {
+    /// On shard 0: goes on with that, and says whether the log has ended. All commits are in the log.
+    pub(crate) fn advance_closing(&mut self, env: &mut Env) -> bool {
+        let Some((caller, mut log)) = self.closing.zip(self.own_log()) else {
             return false;
         };
         if log.is_reloading() {
             return false;
         }
-        log.cancel_snapshots(stores);
-        let has_failed = log.fault().is_some();
-        closing.is_stopped = closing.is_stopped
-            || has_failed
-            || log.journal.close(env.now().monotonic, log.commit_epoch);
-        if !closing.is_stopped || self.journal_operations > 0 {
-            return false;
+        log.cancel_snapshots();
+        let (has_failed, now) = (log.fault().is_some(), env.now().monotonic);
+        log.is_stopped =
+            log.is_stopped || has_failed || log.journal.close(now, Log::time_of_frame(env));
+        let has_ended = log.is_stopped && log.operations == 0;
+        if has_ended {
+            log.answer_callers(u64::MAX);
+            log.events
+                .push(Event::Reply(caller, Reply::Count(has_failed.into())));
         }
-        log.answer_all_callers();
-        self.events.append(&mut log.events);
-        let reply = Reply::Count(has_failed.into());
-        self.events.push(Event::Reply(closing.caller, reply));
-        (self.closing, self.log) = (None, None);
+        let events = log.take_events();
+        drop(log);
+        self.add_events(events);
+        if has_ended {
+            self.shared.log.close();
+            self.closing = None;
+            self.end_logging(env);
+        }
+        has_ended
+    }
+
+    /// This shard logs its commands no longer.
+    pub(crate) fn end_logging(&mut self, env: &mut Env) {
+        (self.has_log, self.log_deadline) = (false, None);
         env.settings_mut().persistence.aof = false;
-        true
     }
 }

@@ -27,12 +27,12 @@ pub(super) struct Bootstrap {
 impl Bootstrap {
     pub(super) fn new(
         history: &History,
-        positions: &[ShardPosition],
+        position: ShardPosition,
         taken_back: Option<Instant>,
         entropy: u64,
     ) -> Self {
         let mut branches: Vec<_> = history.branches().iter().map(|branch| branch.id).collect();
-        if positions.iter().all(|position| position.offset == 0) {
+        if position.offset == 0 {
             branches.clear();
         } else if history.is_unknown() {
             // What a server wrote alone, or imported, is related to nothing.

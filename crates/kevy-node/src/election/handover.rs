@@ -169,7 +169,7 @@ impl Elector {
         }
     }
 
-    /// Writes have stopped, and how far all shards are is known.
+    /// Writes have stopped, and how far the log is is known.
     pub(super) fn hand_over_to(
         &mut self,
         cx: &mut Context<'_>,
@@ -191,7 +191,7 @@ impl Elector {
                     HandoverRefused::Busy => "there is a failover in progress",
                     HandoverRefused::Nothing => "no failover is in progress",
                 };
-                cx.replication.tell_shards(ShardMessage::Unfence);
+                cx.replication.take_next(ShardMessage::Unfence);
                 let text = format!("ERR failover refused: {why}");
                 if let Some(caller) = caller {
                     cx.replication
@@ -221,7 +221,7 @@ impl Elector {
         self.is_handing_over = false;
         let caller = self.caller.take();
         if is_primary {
-            replication.tell_shards(ShardMessage::Unfence);
+            replication.take_next(ShardMessage::Unfence);
         }
         if let Some(caller) = caller {
             let result = if done {

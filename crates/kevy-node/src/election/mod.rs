@@ -1,14 +1,14 @@
 //! This node's part in electing a primary: the machine of `kevy-elect` joined to connections, a file, and the shards.
 //!
 //! ```text
-//! other members <-> links <-> Election (shard 0) --> steps --> change of role, on all shards
+//! other members <-> links <-> Election (shard 0) --> steps --> change of role
 //!                                |      ^                        stop, seal, catch up, lead, follow
-//!                 elect.meta <---+      +--- positions of all shards
+//!                 elect.meta <---+      +--- the position of the log
 //!                 lease, to all shards --> replies wait for it
 //! ```
 //!
 //! The machine decides; [`steps`] carries out what it says, one step at a time, in the order in which it says it. A ballot is
-//! written only when nothing from primaries of lower epochs is acknowledged any more, which every shard has confirmed, and nothing
+//! written only when nothing from primaries of lower epochs is acknowledged any more, and nothing
 //! is sent to anybody before it is durable.
 
 mod ballot;
@@ -33,15 +33,14 @@ use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
 use bootstrap::Bootstrap;
-use kevy_elect::{Config, Election, Memory, Missing, Timing};
+use kevy_elect::{Config, Election, Memory, Timing};
 use kevy_member::Identity;
 use kevy_proto::election::{
     Announcement, Ballot, Discovery, NodeId, Positions, ShardPosition, decode_frame, encode_frame,
 };
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 use steps::{Pursuit, Step};
 
@@ -59,8 +58,6 @@ pub(crate) struct Context<'a> {
 /// A restart of the shards that the election asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
-    /// With the shard count of the group.
-    AdoptShards(u16),
     /// To roll a partial sync back.
     RollBack,
     /// With a member that the table lacks.
@@ -72,27 +69,25 @@ pub(crate) enum Event {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Elector {
     election: Election,
-    /// How far each shard is.
-    positions: Vec<ShardPosition>,
+    /// How far the log is.
+    position: ShardPosition,
     /// What is to be done when the step under way is.
     steps: VecDeque<Step>,
     doing: Option<Step>,
-    /// The newest epoch for which all shards have stopped.
+    /// The newest epoch for which the node has stopped.
     sealed: Epoch,
     /// A ballot on its way to the disk, or to be written at a time.
     ballot: Writing,
     /// What is being fetched.
     pursuit: Option<Pursuit>,
-    /// The furthest that each shard was told to fetch since this member was last elected, also from voters that are gone.
-    targets: Vec<Missing>,
-    /// In this run the shards have been told to take something from another member.
+    /// The furthest that it has begun to fetch since it was last elected, also from voters that are gone.
+    target: Option<ShardPosition>,
+    /// In this run it has begun to take something from another member.
     has_fetched: bool,
     /// Since when it has been partially synced without a primary.
     stranded_since: Option<Instant>,
-    /// Its shards hold keys although they have no position.
-    is_lost: bool,
-    /// Where the shards were when they were last shown; empty while they are.
-    hidden_at: BTreeMap<ShardId, ShardPosition>,
+    /// Where the log was when the keys were last shown; `None` while they are.
+    hidden_at: Option<ShardPosition>,
     is_handing_over: bool,
     /// Since when it asks the target of a handover how far it is, and when next.
     probing: Option<(Instant, Instant)>,
@@ -124,8 +119,7 @@ enum Writing {
 
 impl Elector {
     fn positions(&self) -> Positions {
-        // There is a shard, and not more than a process can have.
-        Positions::new(self.positions.clone()).unwrap_or_else(|_| Positions::empty(1))
+        only(self.position)
     }
 
     /// Reads the clock for the machine, which first learns what keep-alives have promised until then.
@@ -150,10 +144,6 @@ impl Elector {
         if self.election.deadline() <= now {
             self.election.handle_timeout(random, now);
         }
-        let shards = self
-            .election
-            .shards_to_adopt(now)
-            .filter(|shards| !self.is_lost && cx.env.can_adopt_shards(*shards));
         let is_stranded = self.is_stranded(now);
         cx.peers
             .tend_member_links(cx.env, now, |index| self.is_silent(index, now));
@@ -174,13 +164,12 @@ impl Elector {
             self.send_messages(cx, is_sick, now);
         }
         cx.peers.announce_member_links(cx.env);
-        shards
-            .map(Event::AdoptShards)
-            .or(is_stranded.then_some(Event::RollBack))
+        is_stranded
+            .then_some(Event::RollBack)
             .or(self.identity.needs_restart().then_some(Event::ExtendTable))
     }
 
-    /// Whether its shards are about to lead. Until they do, it tells nobody, because followers and clients would come too early.
+    /// Whether this member is about to lead. Until it does, it tells nobody, because followers and clients would come too early.
     fn is_opening(&self) -> bool {
         let mut steps = self.doing.iter().chain(&self.steps);
         steps.any(|step| matches!(step, Step::Lead(_)))
@@ -265,8 +254,7 @@ impl Elector {
         ])
     }
 
-    fn check(&self, env: &Env) {
-        assert_eq!(self.positions.len(), usize::from(env.shards()));
+    fn check(&self) {
         assert!(self.caller.is_none() || self.is_handing_over);
         assert!(
             matches!(self.ballot, Writing::Nothing) || matches!(self.doing, Some(Step::Persist(_))),
@@ -277,7 +265,7 @@ impl Elector {
     fn new(
         env: &mut Env,
         history: &History,
-        positions: Vec<ShardPosition>,
+        position: ShardPosition,
         is_lost: bool,
     ) -> Result<Self, String> {
         let now = env.clock();
@@ -302,33 +290,26 @@ impl Elector {
         if let Some(warning) = config.membership.warning() {
             tracing::warn!("[cluster] {warning}");
         }
-        let known = Positions::new(positions.clone()).map_err(|fault| fault.to_string())?;
         let members = config.membership.members().len();
         let mut own = own_announcement(env.settings(), env.shards());
         own.keep_alive = Some(entropy);
         env.keep_alives().start(entropy, members, config.timing);
         Ok(Self {
-            bootstrap: Bootstrap::new(
-                history,
-                &positions,
-                env.had_scopes().then_some(now),
-                entropy,
-            ),
+            bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
             identity: Identity::new(config.membership.clone(), config.timing.down_after, entropy)
                 .with_mutation(config.mutation),
             discovery: Discovery::new(own, members),
-            election: Election::new(config, memory, known, entropy, now),
-            positions,
+            election: Election::new(config, memory, only(position), entropy, now),
+            position,
             steps: VecDeque::new(),
             doing: None,
             sealed: Epoch(0),
             ballot: Writing::Nothing,
             pursuit: None,
-            targets: Vec::new(),
+            target: None,
             has_fetched: false,
             stranded_since: None,
-            is_lost,
-            hidden_at: BTreeMap::new(),
+            hidden_at: None,
             is_handing_over: false,
             probing: None,
             is_yielding: false,
@@ -340,14 +321,11 @@ impl Elector {
         })
     }
 
-    /// A shard has come further.
-    pub(crate) fn note_reached(&mut self, env: &Env, from: ShardId, position: ShardPosition) {
+    /// The log has come further.
+    pub(crate) fn note_reached(&mut self, env: &Env, position: ShardPosition) {
         let now = self.now(env);
-        if let Some(known) = self.positions.get_mut(from.index()) {
-            *known = position;
-        }
-        let positions = self.positions();
-        self.election.handle_positions(positions, now);
+        self.position = position;
+        self.election.handle_positions(self.positions(), now);
     }
 
     fn tell_lease(&mut self, cx: &mut Context<'_>) {
@@ -362,11 +340,15 @@ impl Elector {
     }
 }
 
+/// The election counts positions by stream, of which a node has one.
+fn only(position: ShardPosition) -> Positions {
+    Positions::new(vec![position]).expect("one is a valid count")
+}
+
 fn election_config(env: &Env) -> Result<Config, String> {
     let (settings, membership) = (env.settings(), env.membership().cloned());
     let membership = membership.ok_or("[cluster] peers is not set")?;
-    let shards = settings.server.threads;
-    let config = Config::new(membership, Timing::default(), shards);
+    let config = Config::new(membership, Timing::default(), 1);
     let config = config.map_err(|fault| fault.to_string())?;
     Ok(Config {
         stream_port: Some(settings.replication_port_base()),

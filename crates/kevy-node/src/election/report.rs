@@ -14,14 +14,15 @@ pub(super) fn log_effect(effect: &Effect) {
         Effect::BecameCandidate { epoch } => {
             tracing::info!("Starting an election for epoch {epoch}");
         }
-        Effect::Won { epoch, missing } => tracing::info!(
-            "Won the election for epoch {epoch}; {} shards have to catch up",
-            missing.len()
-        ),
-        Effect::CatchUp { epoch, missing } => tracing::info!(
-            "{} shards have to catch up before epoch {epoch} opens",
-            missing.len()
-        ),
+        Effect::Won { epoch, missing } if missing.is_empty() => {
+            tracing::info!("Won the election for epoch {epoch}")
+        }
+        Effect::Won { epoch, .. } => {
+            tracing::info!("Won the election for epoch {epoch}; catching up before it opens")
+        }
+        Effect::CatchUp { epoch, .. } => {
+            tracing::info!("Catching up from other members before epoch {epoch} opens")
+        }
         Effect::OpenWrites { epoch } => tracing::info!("Serving as primary of epoch {epoch}"),
         Effect::Fence { epoch } => tracing::warn!(
             "The primary of epoch {epoch} has lost its quorum; writes are fenced until a majority answers. Check the other members and the network"
@@ -136,8 +137,7 @@ fn log_report(report: &Report) {
             tracing::debug!("More entries have to be fetched before epoch {epoch} opens");
         }
         Report::ShardsMismatch { member, shards } => tracing::warn!(
-            "member {member} has another shard count ({shards}) and is ignored. A member without data adopts the group's count by itself; \
-             only if the cluster has a primary, empty the data directory of a member whose count still differs from the primary's"
+            "member {member} runs an earlier release with a log for each of its {shards} shards, and is ignored. Upgrade it: all members are upgraded together"
         ),
         Report::OtherTable { member } => {
             tracing::error!(

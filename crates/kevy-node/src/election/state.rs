@@ -1,4 +1,4 @@
-//! What every shard has to do with elections: it tells how far it is, and writes only while the lease lasts.
+//! Every shard writes only while the lease lasts, and shard 0 tells the election how far the log is.
 
 use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
@@ -9,10 +9,9 @@ use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often a shard tells how far it is, at most, unless it catches up. A handover to this member waits for that.
+/// How often the election is told how far the log is, at most, unless the member catches up. A handover to this member waits for that.
 const TELL_EVERY: Duration = Duration::from_millis(25);
 
 /// A shard's part in elections.
@@ -30,9 +29,7 @@ pub(crate) struct ElectionState {
     syncing: Option<(ShardPosition, u64)>,
     /// It catches up: every step is told.
     is_pursuing: bool,
-    /// On shard 0, until all have started: how far they are, and whether that is less than they were.
-    started: BTreeMap<ShardId, (ShardPosition, bool)>,
-    /// On shard 0, once all have started.
+    /// On shard 0, once the data is loaded.
     elector: Option<Box<Elector>>,
 }
 
@@ -45,25 +42,14 @@ impl ElectionState {
         self.elector.as_deref_mut()
     }
 
-    /// A shard of this node is loaded; with the last of them the election begins.
+    /// The data is loaded, and the election begins.
     pub(crate) fn note_started(
         &mut self,
         cx: &mut Context<'_>,
-        from: ShardId,
         position: ShardPosition,
         is_lost: bool,
     ) {
-        self.started.insert(from, (position, is_lost));
-        if self.started.len() < usize::from(cx.env.shards()) {
-            return;
-        }
-        let started = std::mem::take(&mut self.started);
-        let is_lost = started.values().any(|(_, is_lost)| *is_lost);
-        let positions = started
-            .into_values()
-            .map(|(position, _)| position)
-            .collect();
-        match Elector::new(cx.env, cx.replication.history(), positions, is_lost) {
+        match Elector::new(cx.env, cx.replication.history(), position, is_lost) {
             Ok(elector) => {
                 cx.peers
                     .start(cx.env, &elector.election.config().membership);
@@ -73,7 +59,7 @@ impl ElectionState {
         }
     }
 
-    /// Goes on with the election: once a turn, on every shard.
+    /// Goes on with the election: once a turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Option<Event> {
         self.tell_position_now_and_then(cx);
         let random = cx.env.rng().next_u64();
@@ -134,7 +120,7 @@ impl ElectionState {
             (Notice::PositionDue, _) => self.tell_election_position(cx),
             (Notice::CatchingUp(is_on), _) => self.is_pursuing = is_on,
             (_, None) => {}
-            (Notice::ShardHidden(shard), Some(elector)) => elector.note_hidden(cx.env, shard),
+            (Notice::Hidden, Some(elector)) => elector.note_hidden(cx.env),
             (Notice::Consistent, Some(elector)) => elector.note_consistent(cx.env),
             (Notice::CannotLead(epoch), Some(elector)) => {
                 let now = elector.now(cx.env);
@@ -158,13 +144,9 @@ impl ElectionState {
 
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self, env: &Env) {
-        assert!(
-            self.started.len() < usize::from(env.shards()),
-            "the election begins with the last shard"
-        );
         if let Some(elector) = &self.elector {
             assert_eq!(env.id(), ShardId(0));
-            elector.check(env);
+            elector.check();
         }
     }
 
@@ -177,14 +159,14 @@ impl ElectionState {
         self.lease_end = self.lease_end.map(extend);
     }
 
-    /// This shard is loaded. `is_lost`: what it had is not known any more.
+    /// The data is loaded. `is_lost`: what it had is not known any more.
     pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
         let position = replication.shard_position();
         (self.told, self.synced) = (position, position);
         replication.tell_node(NodeMessage::Started(position, is_lost));
     }
 
-    /// Tells how far this shard is, if it takes part in elections.
+    /// Tells how far the log is, if it takes part in elections.
     pub(crate) fn tell_election_position(&mut self, cx: &mut Context<'_>) {
         self.tell(cx, cx.replication.shard_position());
     }

@@ -1,11 +1,11 @@
 //! What the election says, carried out step by step.
 //!
 //! ```text
-//! Persist   all shards stop (no primary of a lower epoch is acknowledged, nothing is written) -> how far they are is known
-//!           -> they are sealed, so that whoever is elected can fetch from here -> elect.meta -> the machine goes on
-//! CatchUp   shards that lack something fetch it from members that are sealed for this epoch; other steps do not wait for that
-//! Lead      all shards stop to fetch, and write on a new branch, beginning with an empty transaction over all of them
-//! Follow    all shards stop, and follow the primary
+//! Persist   the node stops (no primary of a lower epoch is acknowledged, nothing is written) -> how far it is is known
+//!           -> it is sealed, so that whoever is elected can fetch from here -> elect.meta -> the machine goes on
+//! CatchUp   it fetches what it lacks from a member that is sealed for this epoch; other steps do not wait for that
+//! Lead      it stops fetching, and writes on a new branch, beginning with an empty entry
+//! Follow    it stops, and follows the primary
 //! ```
 
 use super::report::log_effect;
@@ -13,7 +13,7 @@ use super::{Context, Elector};
 use crate::base::NodeEvent;
 use crate::replication::{Next, Replication, ShardMessage, Upstream};
 use kevy_elect::{Effect, Missing};
-use kevy_proto::election::{Ballot, NodeId};
+use kevy_proto::election::{Ballot, NodeId, ShardPosition};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -36,7 +36,7 @@ pub(super) enum Step {
 /// What is being fetched.
 #[derive(Debug)]
 pub(super) struct Pursuit {
-    missing: Vec<Missing>,
+    target: Option<ShardPosition>,
 }
 
 impl Elector {
@@ -67,7 +67,7 @@ impl Elector {
             .retain(|step| !matches!(step, Step::CatchUp(..) | Step::Lead(_)));
     }
 
-    /// Where a member's shard 0 streams its log.
+    /// Where a member streams its log.
     fn upstream_of(&self, id: &NodeId) -> Option<Upstream> {
         let membership = &self.election.config().membership;
         let index = membership.index_of(id)?;
@@ -79,25 +79,9 @@ impl Elector {
         })
     }
 
-    /// A shard begins to fetch.
-    fn aim_at(&mut self, lack: &Missing) {
-        self.has_fetched = true;
-        match self
-            .targets
-            .iter_mut()
-            .find(|known| known.shard == lack.shard)
-        {
-            Some(known) => known.target = known.target.max(lack.target),
-            None => self.targets.push(lack.clone()),
-        }
-    }
-
-    /// Whether every shard has come as far as it must.
-    pub(super) fn has_reached(&self, missing: &[Missing]) -> bool {
-        missing.iter().all(|missing| {
-            let position = self.positions.get(missing.shard.index());
-            position.is_some_and(|position| *position >= missing.target)
-        })
+    /// Whether the log has all that this member has begun to fetch.
+    pub(super) fn has_fetched_all(&self) -> bool {
+        self.target.is_none_or(|target| self.position >= target)
     }
 
     pub(super) fn take_election_effect(&mut self, cx: &mut Context<'_>, effect: Effect) {
@@ -143,8 +127,7 @@ impl Elector {
         };
         match &step {
             Step::CatchUp(epoch, missing) => {
-                let (epoch, missing) = (*epoch, missing.clone());
-                self.pursue(cx, epoch, missing);
+                self.pursue(cx, *epoch, missing.first());
                 return true;
             }
             Step::Persist(_) | Step::Lead(_) | Step::Follow(..) => {}
@@ -153,22 +136,21 @@ impl Elector {
         match step {
             Step::Persist(ballot) if self.sealed < ballot.epoch => {
                 self.pursuit = None;
-                self.targets.clear();
-                cx.replication.begin_decided_change(cx.env, Next::Rest);
+                self.target = None;
+                cx.replication.begin_decided_change(Next::Rest);
             }
             Step::Persist(ballot) => {
                 self.write_ballot(ballot, now);
             }
             Step::Lead(epoch) => {
                 self.pursuit = None;
-                cx.replication
-                    .begin_decided_change(cx.env, Next::Lead(epoch));
+                cx.replication.begin_decided_change(Next::Lead(epoch));
             }
             Step::Follow(id, epoch) => {
                 if let Some(upstream) = self.upstream_of(&id) {
                     self.has_fetched = true;
                     cx.replication
-                        .begin_decided_change(cx.env, Next::Follow(upstream, epoch));
+                        .begin_decided_change(Next::Follow(upstream, epoch));
                 } else {
                     tracing::error!("Cannot follow {id}: it has not announced a replication port");
                     self.doing = None;
@@ -184,13 +166,13 @@ impl Elector {
         let now = cx.env.now().monotonic;
         match self.doing.clone() {
             Some(Step::Persist(ballot)) => {
-                // Every shard has told how far it is before it said that it has stopped.
+                // The node has told how far it is before it said that it has stopped.
                 self.sealed = ballot.epoch;
                 self.write_ballot(ballot, now);
-                cx.replication.tell_shards(ShardMessage::Seal(ballot.epoch));
+                cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
-                // All shards have stopped for it. Another ballot of this epoch must not stop them again: nobody would tell them to go on.
+                // The node has stopped for it. Another ballot of this epoch must not stop it again: nobody would tell it to go on.
                 self.sealed = self.sealed.max(epoch);
                 self.doing = None;
             }
@@ -198,25 +180,21 @@ impl Elector {
         }
     }
 
-    /// Has shards fetch what they lack.
-    fn pursue(&mut self, cx: &mut Context<'_>, epoch: Epoch, missing: Vec<Missing>) {
-        let mut told = Vec::new();
-        for lack in &missing {
-            let mut holders = lack.holders.iter();
-            if let Some(upstream) = holders.find_map(|id| self.upstream_of(id)) {
-                self.aim_at(lack);
-                told.push((lack.shard, upstream));
+    /// Fetches what this member lacks.
+    fn pursue(&mut self, cx: &mut Context<'_>, epoch: Epoch, lack: Option<&Missing>) {
+        self.pursuit = Some(Pursuit {
+            target: lack.map(|lack| lack.target),
+        });
+        if let Some(lack) = lack {
+            if let Some(upstream) = lack.holders.iter().find_map(|id| self.upstream_of(id)) {
+                (self.has_fetched, self.target) = (true, self.target.max(Some(lack.target)));
+                cx.replication
+                    .take_next(ShardMessage::CatchUp { upstream, epoch });
             } else {
                 tracing::warn!(
-                    shard = lack.shard.0,
                     "Cannot catch up: no member that holds the missing entries has announced a replication port"
                 );
             }
-        }
-        self.pursuit = Some(Pursuit { missing });
-        for (shard, upstream) in told {
-            cx.replication
-                .tell_shard(shard, ShardMessage::CatchUp { upstream, epoch });
         }
         let now = self.now(cx.env);
         self.check_caught_up(cx.replication, now);
@@ -224,11 +202,11 @@ impl Elector {
 
     /// Tells the election when everything was fetched, and makes a state that the primary had.
     pub(super) fn check_caught_up(&mut self, replication: &Replication, now: Instant) {
-        let is_whole = self.has_reached(&self.targets) || replication.is_consistent();
+        let is_whole = self.has_fetched_all() || replication.is_consistent();
         let Some(pursuit) = &self.pursuit else {
             return;
         };
-        if self.has_reached(&pursuit.missing) && is_whole {
+        if pursuit.target.is_none_or(|target| self.position >= target) && is_whole {
             self.pursuit = None;
             let positions = self.positions();
             self.election.handle_caught_up(positions, now);

@@ -18,11 +18,12 @@ mod route;
 mod run;
 mod scripting;
 
+pub(crate) use batch::{Sorter, Target};
 pub(crate) use control::message::{Lent, Lock, Message};
 pub use control::outbox::OUTBOX_MESSAGES;
 pub(crate) use control::outbox::Outbox;
 pub(crate) use control::query::{Answer, ClientFilter, Query};
-pub(crate) use control::restart::{Restart, set_shards};
+pub(crate) use control::restart::Restart;
 pub(crate) use control::shared::Shared;
 pub use control::summary::Summary;
 pub(crate) use control::{Control, ControlMessage, ControlRequest, KeepPhase, KeepRequest};
@@ -63,8 +64,10 @@ pub(crate) struct Exec {
     upstream: run::upstream::Applier,
     /// How long the member has worked on keys in this turn.
     member_time: std::time::Duration,
-    /// The member's last commits. It is ordered like a session.
-    member_commits: crate::store::Dependencies,
+    /// On shard 0: what the shards were last told of the node: whether it streams, and whether no key may expire.
+    node_state: (bool, bool),
+    /// Only in a mutant of the simulator: an epoch that was read before the latches.
+    pub(crate) early_epoch: Option<u64>,
 
     prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.

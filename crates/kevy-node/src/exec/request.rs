@@ -232,8 +232,6 @@ impl Shard {
             if std::mem::take(&mut self.exec.reply_limit).is_exceeded && wants_reply {
                 session.overflow();
             }
-            self.exec.unit.needs_group =
-                session.is_blocked() && self.preceding_stores(session).next().is_some();
             self.end_unit(&mut session.dependencies);
         }
         if session.is_blocked() {

@@ -1,19 +1,14 @@
 //! A replica's side of the stream: what its sink wants done.
 
-use super::config::followed_stream;
-use super::events::Event;
-use super::node::NodeMessage;
 use super::{Context, Replication, Role};
 use crate::base::{Env, Mutation, NodeEvent};
-use crate::durability::Log;
-use crate::store::{Dependencies, Waiting, key_of};
-use kevy_engine::keyspace::{ExpiryMode, Keyspace, is_full_piece, is_hidden_piece};
-use kevy_log::{Effect, Replayer, changes_libraries};
-use kevy_proto::log::{Requests, push_encoded_effects, split_effect};
+use kevy_engine::keyspace::is_full_piece;
 use kevy_proto::replication::Position;
-use kevy_proto::resp::Args;
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
+use std::time::Duration;
 
+/// When entries are tried again that a slow command or a reload has held up.
+const APPLY_AGAIN_AFTER: Duration = Duration::from_millis(1);
 /// How many entries are taken from the sink before they are applied.
 const BATCH_ENTRIES: usize = 1024;
 /// After how many bytes of entries a turn takes no further one. A piece of a large value counts as that many.
@@ -27,18 +22,36 @@ pub(super) struct Budget {
     pub(super) is_behind: bool,
 }
 
+/// What the sink has brought that needs the stores.
+#[derive(Debug)]
+pub(crate) enum Taken {
+    /// Nothing more for now, besides the entries that are pending.
+    Enough,
+    /// A full batch of entries, which has to be applied first.
+    Batch,
+    SnapshotBegin,
+    SnapshotChunk(bytes::Bytes),
+    SnapshotEnd(Position),
+    SnapshotAbort,
+}
+
 impl Replication {
-    /// Does what the sink wants done. Returns true if it has stopped at a full batch, which has to be applied first.
-    pub(crate) fn take_effects(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Does what the sink wants done, up to the next thing that needs the stores.
+    pub(crate) fn take_effects(&mut self, cx: &mut Context<'_>) -> Taken {
         while self.pending.len() < BATCH_ENTRIES
             && self.may_take_entries(cx.env)
             && let Some(effect) = self.sink_mut().and_then(Sink::poll_effect)
         {
-            self.take_effect(cx, effect);
+            if let Some(taken) = self.take_effect(cx, effect) {
+                return taken;
+            }
         }
         self.budget.is_behind = !self.may_take_entries(cx.env);
-        self.apply_pending(cx.env, cx.log);
-        self.pending.len() >= BATCH_ENTRIES
+        if self.pending.len() >= BATCH_ENTRIES {
+            Taken::Batch
+        } else {
+            Taken::Enough
+        }
     }
 
     /// A replica that stops following takes all that it has received.
@@ -51,49 +64,24 @@ impl Replication {
         self.budget.spent_bytes = 0;
     }
 
-    /// Whether entries wait for a claim, or for the disk.
-    pub(crate) fn has_pending(&self) -> bool {
-        !self.pending.is_empty()
-    }
-
-    pub(super) fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) {
+    fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) -> Option<Taken> {
         cx.env.emit(NodeEvent::Sink(&effect));
         match effect {
             SinkEffect::Connect(link) => {
                 if let Role::Replica(following) = &self.role
                     && let Some(upstream) = &following.upstream
                 {
-                    let address = if following.is_client_port {
-                        upstream.to_string()
-                    } else {
-                        upstream.address_of(followed_stream(cx.env))
-                    };
-                    self.connect(link, address);
+                    self.connect(link, upstream.to_string());
                 }
             }
             SinkEffect::Disconnect(link) => self.close_upstream(cx.env, link),
-            SinkEffect::Attached { history, full } => {
-                if full {
-                    tracing::info!(
-                        shard = cx.env.id().0,
-                        "Full sync: the primary sends a snapshot"
-                    );
-                } else {
-                    tracing::info!(
-                        shard = cx.env.id().0,
-                        "Partial resync: continuing from this shard's offset"
-                    );
-                    if self.fetches_without_cuts(cx.env) {
-                        self.tell_node(NodeMessage::Syncing);
-                    }
-                    self.adopt(
-                        cx,
-                        &Position {
-                            offset: self.applied_offset(),
-                            history,
-                        },
-                    );
-                }
+            SinkEffect::Attached { full: true, .. } => {
+                tracing::info!("Full sync: the primary sends a snapshot")
+            }
+            SinkEffect::Attached { history, .. } => {
+                tracing::info!("Partial resync: continuing from this node's offset");
+                self.source.adopt(history, self.applied_offset(), false);
+                self.log_position(cx.env, cx.log);
             }
             SinkEffect::Apply(mut entry) => {
                 self.budget.spent_bytes += entry.payload.len();
@@ -105,43 +93,19 @@ impl Replication {
                     cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);
             }
-            SinkEffect::Part(notice) => self.tell_node(NodeMessage::Part(notice)),
-            SinkEffect::PartVoid(key) => self.tell_node(NodeMessage::Void(key)),
-            SinkEffect::PartsForgotten => self.tell_node(NodeMessage::Forgotten),
-            SinkEffect::Full => self.tell_node(NodeMessage::Full),
-            SinkEffect::SnapshotBegin { .. } => self.begin_install(cx.env),
-            SinkEffect::SnapshotChunk(chunk) => self.take_chunk(cx.env, &chunk),
-            SinkEffect::SnapshotEnd(position) => self.end_install(cx.env, position),
-            SinkEffect::SnapshotAbort => self.abort_install(cx.env),
-            SinkEffect::Report(report) => match report.primary_shards() {
-                Some(shards)
-                    if !cx.env.elects()
-                        && !cx.env.settings().replication.single_source
-                        && cx.env.can_adopt_shards(shards) =>
-                {
-                    self.events.push(Event::AdoptShards(shards));
-                }
-                None if self.links.is_unreachable && report == SinkReport::Lost => {}
-                _ if matches!(report, SinkReport::Refused(_)) && !cx.env.logs_refusal(&report) => {}
-                Some(_) | None => report_sink(cx.env.id().0, &report),
-            },
+            // Only a primary with a stream for each shard has transactions, and it refuses this replica.
+            SinkEffect::Part(_)
+            | SinkEffect::PartVoid(_)
+            | SinkEffect::PartsForgotten
+            | SinkEffect::Full => {}
+            SinkEffect::SnapshotBegin { .. } => return Some(Taken::SnapshotBegin),
+            SinkEffect::SnapshotChunk(chunk) => return Some(Taken::SnapshotChunk(chunk)),
+            SinkEffect::SnapshotEnd(position) => return Some(Taken::SnapshotEnd(position)),
+            SinkEffect::SnapshotAbort => return Some(Taken::SnapshotAbort),
+            SinkEffect::Report(SinkReport::Lost) if self.links.is_unreachable => {}
+            SinkEffect::Report(report) => report_sink(cx.env, &report),
         }
-    }
-
-    /// Whether this elected member fetches from a voter. Its shards do so one by one, so the state is hidden until all are done.
-    pub(super) fn fetches_without_cuts(&self, env: &Env) -> bool {
-        env.has_cuts()
-            && self
-                .sink()
-                .is_some_and(|sink| sink.aim().catch_up.is_some())
-    }
-
-    /// The history of what is here is known better.
-    fn adopt(&mut self, cx: &mut Context<'_>, position: &Position) {
-        let Position { history, offset } = position.clone();
-        self.source.adopt(history, offset, false);
-        self.log_position(cx.env, cx.log);
-        self.tell_node(NodeMessage::Position(position.clone()));
+        None
     }
 
     /// The last entry that is applied here.
@@ -151,169 +115,62 @@ impl Replication {
         position.map_or(0, |position| position.offset)
     }
 
-    /// Applies what may be applied, at once or when nobody has locks that it would undercut.
-    pub(super) fn apply_pending(&mut self, env: &Env, log: &Log) {
-        let is_faulty = log.fault().is_some();
-        let must_hide = || self.fetches_without_cuts(env) && !self.is_hidden_everywhere;
-        if self.pending.is_empty() || self.is_apply_queued || is_faulty || must_hide() {
-            return;
-        }
-
-        self.is_apply_queued = true;
-        self.events.push(Event::Claim(Waiting::Apply));
+    /// Takes the entries that wait. They must be logged, or returned.
+    pub(crate) fn lend_pending(&mut self) -> Vec<Incoming> {
+        std::mem::take(&mut self.pending).into()
     }
 
-    /// Nobody else has locks: applies what waits.
-    pub(crate) fn apply_granted(&mut self, cx: &mut Context<'_>) {
-        self.is_apply_queued = false;
-        self.apply_all_pending(cx);
+    /// The entries cannot be applied now. With an `env` they are tried again soon, and otherwise once the log has recovered.
+    pub(crate) fn return_pending(&mut self, entries: Vec<Incoming>, env: Option<&Env>) {
+        self.pending = entries.into();
+        self.apply_at = env.map(|env| env.now().monotonic + APPLY_AGAIN_AFTER);
     }
 
-    fn apply_all_pending(&mut self, cx: &mut Context<'_>) {
-        let pending = Vec::from(std::mem::take(&mut self.pending));
-        if pending.is_empty() {
-            return;
-        }
-        for requests in self.carry_out_entries(cx, &pending) {
-            cx.log
-                .append(cx.env, |out| push_encoded_effects(out, &requests));
-        }
-        self.end_applying(cx, pending);
-    }
-
-    /// What was applied can be seen, and is told.
-    pub(super) fn end_applying(&mut self, cx: &mut Context<'_>, entries: Vec<Incoming>) {
-        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
-        let Some(last) = entries.last().map(|entry| entry.offset) else {
-            return;
-        };
-        let shown = cx.stores.own().log.shown();
-        let is_hidden = entries.iter().all(|of| is_hidden_piece(of.requests()));
-        cx.log.note_entries(entries);
-        cx.log.note_logged_directly(cx.env, cx.stores);
-        if is_hidden {
-            cx.stores.own().log.hide_behind(shown);
-        }
-        cx.clients
-            .post_all_mail(cx.env, cx.stores, &Dependencies::default());
-        self.mark_applied(cx.log, last);
-        if let Some(sink) = self.sink_mut() {
-            sink.applied(last);
-        }
-        if !self.is_shown {
-            self.tell_position();
-        }
-    }
-
-    /// Tells the node how far this shard is: it waits for it.
-    pub(super) fn tell_position(&mut self) {
-        let sink = self.sink();
-        if let Some(position) = sink.and_then(|sink| sink.position()).cloned() {
-            self.tell_node(NodeMessage::Position(position));
-        }
-    }
-
-    /// Applies entries to the keys, and returns their effects.
-    pub(super) fn carry_out_entries<'a>(
-        &mut self,
-        cx: &mut Context<'_>,
-        entries: &'a [Incoming],
-    ) -> Vec<Requests<'a>> {
-        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Ignore);
-        let all: Vec<_> = entries.iter().map(Incoming::requests).collect();
-        let (mut keys, mut count) = (
-            all.iter().flat_map(|requests| requests.first_arguments()),
-            0_usize,
-        );
-        for (entry, requests) in entries.iter().zip(&all) {
-            self.carry_out_entry(cx, entry.offset, requests, |keyspace| {
-                if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) {
-                    keyspace.prefetch_keys(&mut keys);
-                }
-                count += 1;
-            });
-            // For replicas of this node, should it become a primary.
+    /// Logs entries, which count as applied from now on. Returns the epoch that their readers wait for.
+    pub(crate) fn log_entries(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) -> u64 {
+        self.apply_at = None;
+        let received = entries.iter().map(|of| (&of.payload, of.requests()));
+        let epoch = cx.log.log_received(cx.env, cx.stores, received);
+        for entry in entries {
+            // This node may become a primary, whose replicas need them.
             self.source
                 .mirror(entry.offset, entry.epoch, entry.payload.clone());
         }
-        drop(keys);
-        all
-    }
-
-    fn carry_out_entry(
-        &mut self,
-        cx: &mut Context<'_>,
-        offset: u64,
-        requests: &Requests<'_>,
-        mut before_each: impl FnMut(&Keyspace),
-    ) {
-        let is_observed = cx.stores.own().is_observed();
-        cx.stores.effects().want(is_observed);
-
-        let mut failed = None;
-        cx.stores.own().keyspace.begin_entry();
-        requests.for_each(|args| {
-            before_each(&cx.stores.own().keyspace);
-            if !Self::carry_out_request(cx, args, &mut self.replayer) {
-                let name = split_effect(args).1.at(0);
-                failed.get_or_insert_with(|| String::from_utf8_lossy(name).into_owned());
-            }
-        });
-        cx.clients
-            .announce_effects(cx.env, cx.stores, cx.env.id(), None);
-        if let Some(name) = failed {
-            cx.env.emit(NodeEvent::EntryRejected(offset));
-            tracing::error!(
-                shard = cx.env.id().0,
-                "Cannot apply entry {offset} of the primary's stream ({name}); requesting a full sync"
-            );
-            let now = cx.env.now().monotonic;
+        if let Some(last) = entries.last().map(|entry| entry.offset) {
+            self.mark_applied(cx.log, last);
             if let Some(sink) = self.sink_mut() {
-                sink.doubt(now);
-                self.is_diverged = true;
+                sink.applied(last);
             }
         }
+        epoch
     }
 
-    fn carry_out_request(cx: &mut Context<'_>, args: Args<'_>, replayer: &mut Replayer) -> bool {
-        if changes_libraries(args) {
-            return cx.scripts.replay_libraries(args);
+    /// A store could not apply `request` of the primary's stream.
+    pub(crate) fn note_rejected(&mut self, cx: &mut Context<'_>, request: &str) {
+        let offset = self.applied_offset();
+        cx.env.emit(NodeEvent::EntryRejected(offset));
+        tracing::error!(
+            "Cannot apply {request} of the primary's stream, at or before entry {offset}; requesting a full sync"
+        );
+        if let Some(sink) = self.sink_mut() {
+            sink.doubt(cx.env.now().monotonic);
+            self.is_diverged = true;
         }
-        if key_of(args).is_none() {
-            if cx.env.is_mutant(Mutation::SkippedSwap) && args.at(0) == b"SWAPDB" {
-                return true;
-            }
-            cx.stores.own().prepare_for_flush(cx.env.now());
-            cx.clients.invalidate_all_caches(cx.env);
-        }
-        let (store, effects) = cx.stores.with_effects(cx.env.id());
-        if store.keyspace.has_stagings() {
-            // Left from this node's time as the primary.
-            store.keyspace.note_for_stagings(args);
-        }
-        let (database, request) = split_effect(args);
-        let keyspace = store.database(database);
-        keyspace.take_label(request)
-            || Effect::parse(args)
-                .and_then(|effect| replayer.apply_effect(keyspace, effects, effect, cx.env.now()))
-                .is_ok()
     }
 }
 
-fn report_sink(shard: u16, report: &SinkReport) {
-    if let SinkReport::ShardsMismatch { primary, replica } = report {
-        tracing::error!(
-            shard,
-            "The primary has {primary} streams, but this replica expects {replica}. Set [server] threads = {primary}, or [replication] single_source"
-        );
-    } else if matches!(report, SinkReport::Refused(why) if why.contains("unknown command")) {
+fn report_sink(env: &Env, report: &SinkReport) {
+    let is_refusal = matches!(report, SinkReport::Refused(_)) || report.primary_shards().is_some();
+    if is_refusal && !env.logs_refusal(report) {
+        return;
+    }
+    if matches!(report, SinkReport::Refused(why) if why.contains("unknown command")) {
         tracing::warn!(
-            shard,
             "{report}. If upstream names a port for clients, write it as redis://host:port"
         );
     } else if matches!(report, SinkReport::Lost | SinkReport::CalledOff) {
-        tracing::info!(shard, "{report}");
+        tracing::info!("{report}");
     } else {
-        tracing::warn!(shard, "{report}");
+        tracing::warn!("{report}");
     }
 }

@@ -1,8 +1,8 @@
-//! Changes of a node's role while it runs: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`. Decided on shard 0, step by
-//! step, each of which all shards have taken before the next.
+//! Changes of a node's role while it runs: `REPLICAOF host port`, `REPLICAOF NO ONE`, `FAILOVER`. Each step is taken
+//! before the next begins.
 //!
 //! ```text
-//! follow    ask the other node for its port base -> fence writes -> no transaction is under way -> follow
+//! follow    ask the other node for its port base -> fence writes -> no write is under way -> follow
 //! lead      take no more from the primary -> everything taken is applied -> the state is sound -> lead, a new branch
 //! fail over ask the target -> hold writes -> fence them -> the target has everything -> it leads -> follow it
 //! ```
@@ -12,7 +12,7 @@
 mod answer;
 
 use super::events::{Event, Notice};
-use super::node::{NodeMessage, ShardMessage};
+use super::messages::{NodeMessage, ShardMessage};
 use super::requests::RoleWish;
 use super::upstream::Upstream;
 use super::{Context, Replication};
@@ -31,7 +31,7 @@ pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master
 /// Why a member is told neither whom to follow nor to lead.
 pub(crate) const ELECTED: &str = "the members of [cluster] peers elect their primary: use FAILOVER";
 
-/// Why a shard's writes are refused for a while.
+/// Why a node's writes are refused for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fence {
     /// It is to become a replica.
@@ -56,28 +56,28 @@ pub(super) struct Change {
 pub(super) enum Step {
     /// The other node is asked for its port base.
     Asking,
-    /// So many shards do not hold their clients' writes yet, which a fence on another shard would refuse.
+    /// So many shards do not hold their clients' writes yet, which the fence would refuse.
     Holding { left: u16, next: Next, to: String },
-    /// So many shards have not stopped writing.
-    Fencing { left: u16, next: Next },
-    /// The target has not everything yet: so many shards have not said that it has.
-    HandingOver { left: u16, upstream: Upstream },
+    /// Writes are being stopped.
+    Fencing(Next),
+    /// The target does not have everything yet.
+    HandingOver(Upstream),
     /// The target is asked to lead.
     Promoting(Upstream),
-    /// So many shards have not stopped to follow.
-    Stopping { left: u16, next: Next },
-    /// So many shards do not lead or follow yet.
-    Beginning { left: u16 },
+    /// The node stops following.
+    Stopping(Next),
+    /// It is about to lead or to follow.
+    Beginning,
 }
 
-/// What follows when the shards have stopped.
+/// What follows when the node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// They write in this epoch.
+    /// It will write in this epoch.
     Lead(Epoch),
-    /// They follow this node, in no lower epoch.
+    /// It will follow this node, in no lower epoch.
     Follow(Upstream, Epoch),
-    /// They follow the Redis or Valkey whose clients connect there.
+    /// It will follow the Redis or Valkey whose clients connect there.
     FollowRedis(Upstream),
     /// The election says it.
     Rest,
@@ -87,15 +87,15 @@ pub(crate) enum Next {
 
 impl Replication {
     pub(super) fn change(&self) -> Option<&Change> {
-        self.node.as_ref()?.change.as_ref()
+        self.node.change.as_ref()
     }
 
     fn change_mut(&mut self) -> Option<&mut Change> {
-        self.node.as_mut()?.change.as_mut()
+        self.node.change.as_mut()
     }
 
     fn take_change(&mut self) -> Option<Change> {
-        self.node.as_mut()?.change.take()
+        self.node.change.take()
     }
 
     /// The change is over, for better or worse.
@@ -109,28 +109,25 @@ impl Replication {
         }
     }
 
-    /// The election, or the finder, lets the shards stop what they do, and go on with `next`.
-    pub(crate) fn begin_decided_change(&mut self, env: &Env, next: Next) {
-        let shards = env.shards();
-        let is_replica = self.is_replica();
-        let step = if is_replica {
-            Step::Stopping { left: 0, next }
-        } else {
-            Step::Fencing { left: shards, next }
-        };
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        node.change = Some(Change {
+    /// The election, or the finder, lets the node stop what it does, and go on with `next`.
+    pub(crate) fn begin_decided_change(&mut self, next: Next) {
+        let step = self.stop_for(next, Fence::Deposed);
+        self.node.change = Some(Change {
             wish: RoleWish::Decided,
             caller: None,
             step,
             until: None,
         });
-        if is_replica {
-            self.stop_following_if_still(env);
+    }
+
+    /// Begins to stop following, or to stop writing with `fence`. Returns the step that waits for that.
+    pub(super) fn stop_for(&mut self, next: Next, fence: Fence) -> Step {
+        if self.is_replica() {
+            self.take_next(ShardMessage::StopFollowing);
+            Step::Stopping(next)
         } else {
-            self.tell_shards(ShardMessage::Fence(Fence::Deposed));
+            self.take_next(ShardMessage::Fence(fence));
+            Step::Fencing(next)
         }
     }
 
@@ -145,15 +142,13 @@ impl Replication {
     ) {
         let next = Next::GiveTo(member);
         let (left, until) = (env.shards(), env.now().monotonic + timeout);
-        if let Some(node) = self.node.as_deref_mut() {
-            node.change = Some(Change {
-                wish: RoleWish::Decided,
-                caller,
-                step: Step::Holding { left, next, to },
-                until: Some(until),
-            });
-            self.events.push(Event::HoldWrites);
-        }
+        self.node.change = Some(Change {
+            wish: RoleWish::Decided,
+            caller,
+            step: Step::Holding { left, next, to },
+            until: Some(until),
+        });
+        self.events.push(Event::HoldWrites);
     }
 
     /// Whether a change is under way.
@@ -164,14 +159,14 @@ impl Replication {
     pub(crate) fn failover_state(&self) -> Option<FailoverState> {
         let change = self.change()?;
         let is_failover = matches!(change.wish, RoleWish::FailOver { .. })
-            || matches!(&change.step, Step::Holding { next, .. } | Step::Fencing { next, .. }
+            || matches!(&change.step, Step::Holding { next, .. } | Step::Fencing(next)
                 if matches!(next, Next::GiveTo(_)));
         is_failover.then_some(match change.step {
             Step::Asking
             | Step::Holding { .. }
             | Step::Fencing { .. }
             | Step::HandingOver { .. } => FailoverState::WaitingForSync,
-            Step::Promoting(_) | Step::Stopping { .. } | Step::Beginning { .. } => {
+            Step::Promoting(_) | Step::Stopping { .. } | Step::Beginning => {
                 FailoverState::InProgress
             }
         })
@@ -182,9 +177,9 @@ impl Replication {
         tracing::warn!("The role change failed: {why}");
         if !matches!(
             self.change().map(|change| &change.step),
-            Some(Step::Asking | Step::Stopping { .. } | Step::Beginning { .. }) | None
+            Some(Step::Asking | Step::Stopping { .. } | Step::Beginning) | None
         ) {
-            self.tell_shards(ShardMessage::Unfence);
+            self.take_next(ShardMessage::Unfence);
         }
         self.end_change(Err(ErrorReply::Other(format!("ERR {why}").into())));
     }
@@ -205,87 +200,70 @@ impl Replication {
     }
 
     /// A shard holds its clients' writes, and those that it had taken have run.
-    pub(crate) fn count_held(&mut self, env: &Env) {
+    pub(crate) fn count_held(&mut self) {
         if let Some(change) = self.change_mut()
             && let Step::Holding { left, next, to } = &mut change.step
         {
             *left -= 1;
             if *left == 0 {
                 let (next, fence) = (next.clone(), Fence::Migration(to.clone()));
-                change.step = Step::Fencing {
-                    left: env.shards(),
-                    next,
-                };
-                self.tell_shards(ShardMessage::Fence(fence));
+                change.step = Step::Fencing(next);
+                self.take_next(ShardMessage::Fence(fence));
             }
         }
     }
 
-    /// A shard has taken a step.
+    /// A step has been taken.
     pub(super) fn count_step(&mut self, cx: &mut Context<'_>, message: &NodeMessage) {
-        let shards = cx.env.shards();
         let Some(change) = self.change_mut() else {
             return;
         };
-        match (&mut change.step, message) {
-            (Step::Fencing { left, next }, NodeMessage::Quiesced) => {
-                *left -= 1;
-                if *left > 0 {
-                    return;
-                }
-                let next = next.clone();
-                match (next, &change.wish) {
-                    (Next::Follow(upstream, _), RoleWish::FailOver { port, .. }) => {
-                        let (left, port) = (shards, *port);
-                        change.step = Step::HandingOver { left, upstream };
-                        self.tell_shards(ShardMessage::HandOver(port));
-                    }
-                    (next, _) => self.go_on_stopped(cx, next, false),
-                }
+        match (change.step.clone(), message, &change.wish) {
+            (
+                Step::Fencing(Next::Follow(upstream, _)),
+                NodeMessage::Quiesced,
+                &RoleWish::FailOver { port, .. },
+            ) => {
+                change.step = Step::HandingOver(upstream);
+                self.take_next(ShardMessage::HandOver(port));
             }
-            (Step::HandingOver { left, upstream }, NodeMessage::HandedOver) => {
-                *left -= 1;
-                if *left == 0 {
-                    let upstream = upstream.clone();
-                    change.step = Step::Promoting(upstream);
-                    // From here on the target may lead at any moment: its answer decides.
-                    if let RoleWish::FailOver { host, port, .. } = &change.wish {
-                        let address = address(host, *port);
-                        self.ask_node(cx.env, &address, &["REPLICAOF", "NO", "ONE"]);
-                    }
-                }
+            (Step::Fencing(next), NodeMessage::Quiesced, _) => self.go_on_stopped(cx, next, false),
+            (
+                Step::HandingOver(upstream),
+                NodeMessage::HandedOver,
+                RoleWish::FailOver { host, port, .. },
+            ) => {
+                // From here on the target may lead at any moment: its answer decides.
+                let address = address(host, *port);
+                change.step = Step::Promoting(upstream);
+                self.ask_node(cx.env, &address, &["REPLICAOF", "NO", "ONE"]);
             }
-            (Step::Stopping { left, next }, NodeMessage::Stopped) => {
-                *left -= 1;
-                if *left == 0 {
-                    let next = next.clone();
-                    self.go_on_stopped(cx, next, true);
-                }
-            }
-            (Step::Beginning { left }, NodeMessage::Begun) => {
-                *left -= 1;
-                if *left == 0 {
-                    tracing::info!("The role change is complete");
-                    self.end_change(Ok(()));
-                }
+            (Step::Stopping(next), NodeMessage::Stopped, _) => self.go_on_stopped(cx, next, true),
+            (Step::Beginning, NodeMessage::Begun, _) => {
+                tracing::info!("The role change is complete");
+                self.end_change(Ok(()));
             }
             _ => {}
         }
     }
 
-    /// The shards have stopped, to follow if the node `followed`, or else to write.
+    /// The change has come to its last step, which takes no further time.
+    pub(super) fn begin_last_step(&mut self) {
+        if let Some(change) = self.change_mut() {
+            (change.step, change.until) = (Step::Beginning, None);
+        }
+    }
+
+    /// The node has stopped, to follow if it `followed`, or else to write.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
-            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(cx.env),
+            Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
             Next::Lead(epoch) => self.lead_if_sound(cx, epoch),
-            Next::Follow(upstream, floor) if followed => {
-                self.follow_another(cx.env, upstream, floor);
-            }
-            Next::Follow(upstream, floor) => self.begin_following(cx.env, upstream, floor),
+            Next::Follow(upstream, floor) => self.begin_following(upstream, floor, followed),
             Next::FollowRedis(_) if let Some(why) = self.refusal_to_follow(cx) => {
                 self.fail_change(why);
             }
-            Next::FollowRedis(upstream) => self.begin_following_redis(cx.env, upstream, followed),
+            Next::FollowRedis(upstream) => self.begin_following_redis(upstream, followed),
             Next::Rest => self.end_change(Ok(())),
             Next::GiveTo(member) => self.give_to(cx.env, member),
         }
@@ -305,83 +283,40 @@ impl Replication {
         ));
     }
 
-    /// The shards take no more from the primary: what they have is what the next one is asked to continue from, if it is a state
+    /// If the node has `followed` another primary, the next one is asked to continue from what is here, provided that this is a state
     /// that a primary had.
-    fn follow_another(&mut self, env: &Env, upstream: Upstream, floor: Epoch) {
-        let shards = env.shards();
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        let anew = !node.is_sound_once_stopped();
-        node.restart(shards, anew);
-        if let Some(change) = &mut node.change {
-            change.step = Step::Beginning { left: shards };
+    fn begin_following(&mut self, upstream: Upstream, floor: Epoch, followed: bool) {
+        let anew = followed && !self.node.is_sound();
+        if followed {
+            self.node.restart(anew);
         }
-        self.tell_shards(ShardMessage::Follow {
+        self.begin_last_step();
+        self.take_next(ShardMessage::Follow {
             upstream,
             anew,
             floor,
         });
     }
 
-    fn begin_following(&mut self, env: &Env, upstream: Upstream, floor: Epoch) {
-        let left = env.shards();
-        if let Some(change) = self.change_mut() {
-            change.step = Step::Beginning { left };
-            change.until = None;
-        }
-        let anew = false;
-        self.tell_shards(ShardMessage::Follow {
-            upstream,
-            anew,
-            floor,
-        });
-    }
-
-    /// Tells the shards to take no more from the primary, once nothing is being let go.
-    pub(super) fn stop_following_if_still(&mut self, env: &Env) {
-        let shards = env.shards();
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        let is_still = node.releasing.is_none();
-        if let Some(change) = &mut node.change
-            && let Step::Stopping { left, .. } = &mut change.step
-            && *left == 0
-            && is_still
-        {
-            *left = shards;
-            self.tell_shards(ShardMessage::StopFollowing);
-        }
-    }
-
-    /// Whether nothing more is to be let go: the shards are about to stop.
+    /// Whether the node is about to stop following.
     pub(super) fn is_stopping(&self) -> bool {
         let change = self.change();
         change.is_some_and(|change| matches!(change.step, Step::Stopping { .. }))
     }
 
     fn lead_if_sound(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        let shards = cx.env.shards();
-
-        let has_fetched_all = cx.catch_up.has_fetched_all;
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        if !node.is_sound_once_stopped() && epoch == Epoch(0) {
-            self.tell_shards(ShardMessage::Resume);
+        if !self.node.is_sound() && epoch == Epoch(0) {
+            self.take_next(ShardMessage::Resume);
             return self.fail_change(INCOMPLETE);
         }
-        if !node.is_sound_once_stopped() && !has_fetched_all {
+        if !self.node.is_sound() && !cx.catch_up.has_fetched_all {
             // A voter that had been given up on has sent something after all.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }
-        node.restart(shards, false);
-        node.leads_when_shown = Some(epoch);
-        if let Some(change) = &mut node.change {
-            change.step = Step::Beginning { left: shards };
-        }
+        self.node.restart(false);
+        self.node.leads_when_shown = Some(epoch);
+        self.begin_last_step();
         self.lead_if_shown(cx);
     }
 }

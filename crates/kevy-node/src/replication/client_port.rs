@@ -1,12 +1,11 @@
 //! Follows a kevy that has no ports for replicas, over the port of its clients.
 //!
-//! Each shard opens its connection with `REPLCONF STREAM <shard>`. The primary answers `+OK` and gives the connection to that shard,
+//! The replica opens its connection with `REPLCONF STREAM 0`. The primary answers `+OK` and gives the connection to its shard 0,
 //! and the usual handshake follows. The replica sends nothing in between, so no bytes have to move with the connection.
 
 use super::Replication;
 use super::upstream::Upstream;
 use bytes::{Bytes, BytesMut};
-use kevy_proto::ids::ShardId;
 use kevy_proto::resp::encode_request;
 
 const ACCEPTED: &[u8] = b"+OK\r\n";
@@ -16,14 +15,10 @@ const ACCEPTED: &[u8] = b"+OK\r\n";
 pub(super) struct Preamble(&'static [u8]);
 
 impl Preamble {
-    /// Returns the request for the stream of `shard`.
-    pub(super) fn begin(shard: ShardId) -> (Self, Bytes) {
+    /// Returns the request for the stream.
+    pub(super) fn begin() -> (Self, Bytes) {
         let mut request = BytesMut::new();
-        let shard = shard.0.to_string();
-        encode_request(
-            [&b"REPLCONF"[..], b"STREAM", shard.as_bytes()],
-            &mut request,
-        );
+        encode_request([&b"REPLCONF"[..], b"STREAM", b"0"], &mut request);
         (Self(ACCEPTED), request.freeze())
     }
 

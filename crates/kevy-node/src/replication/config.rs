@@ -1,4 +1,4 @@
-//! How a shard's source and sink are set up.
+//! How the node's source and sink are set up.
 
 use crate::base::{Env, Mutation};
 use kevy_proto::election::NodeId;
@@ -6,10 +6,10 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
-use kevy_replicate::{Share, Sink, SinkConfig, Source, SourceConfig};
+use kevy_replicate::{Sink, SinkConfig, Source, SourceConfig};
 use std::time::Duration;
 
-/// A source for this shard, whose state is of this history.
+/// A source for this node, whose state is of this history.
 pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     let mut source = Source::new(source_config(env), history, offset);
     // Simulated writes are too few to exceed a fixed reserve.
@@ -18,10 +18,7 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     } else {
         SYNC_RESERVE_BYTES
     };
-    source.set_sync_reserve(reserve_bytes / usize::from(env.shards()));
-    if env.has_cuts() {
-        source.offer_cuts();
-    }
+    source.set_sync_reserve(reserve_bytes);
     apply_voters(env, &mut source);
     source
 }
@@ -33,22 +30,21 @@ pub(super) fn apply_voters(env: &Env, source: &mut Source) {
     }
 }
 
-/// How this shard's source is set up.
+/// How the node's source is set up.
 fn source_config(env: &Env) -> SourceConfig {
     let settings = &env.settings().replication;
-    let shards = env.shards();
     SourceConfig {
         port: Some(env.settings().server.port),
         backlog_bytes: initial_backlog_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: ignores_epochs(env),
-        ..SourceConfig::new(env.id(), shards)
+        ..SourceConfig::new(ShardId(0), 1)
     }
 }
 
-/// The size of one shard's backlog.
+/// The size of the backlog.
 pub(crate) fn backlog_bytes(env: &Env) -> usize {
-    (env.settings().replication.replication_buffer_size / u64::from(env.shards())) as usize
+    env.settings().replication.replication_buffer_size as usize
 }
 
 /// The same until the first replica connects. Members with scopes follow each other through feeds, and most never get a replica.
@@ -61,12 +57,12 @@ pub(super) fn initial_backlog_bytes(env: &Env) -> usize {
     }
 }
 
-/// A sink for this shard, whose state is at `position`.
+/// A sink for this node, whose state is at `position`.
 pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let rng = Rng::from_seed(env.rng().next_u64());
     let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
     let mut capabilities = Capabilities::default();
-    capabilities.publications = env.id() == ShardId(0);
+    capabilities.publications = true;
     (capabilities.members, capabilities.group) = (!env.elects(), !env.elects());
     capabilities.member = env
         .membership()
@@ -74,46 +70,21 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         .filter(|_| env.elects());
     capabilities.databases = true;
     capabilities.labels = true;
-    capabilities.derive = share(env).is_none();
-    capabilities.cuts = env.has_cuts() && !env.is_mutant(Mutation::ShardAhead);
+    capabilities.derive = true;
     sink.set_capabilities(capabilities);
     sink
 }
 
-/// How this shard's sink is set up.
+/// How the node's sink is set up.
 pub(super) fn sink_config(env: &Env) -> SinkConfig {
     let config = &env.config().replication;
-    let share = share(env);
-    // Several readers of one stream must have names of their own.
-    let (id, stream) = match share {
-        Some(_) => {
-            let id = format!("{}-{}", config.replica_id, env.id());
-            (id, (ShardId(0), 1))
-        }
-        None => (config.replica_id.clone(), (env.id(), env.shards())),
-    };
-    let usual = SinkConfig::new(&id, Some(stream));
+    let usual = SinkConfig::new(&config.replica_id, Some((ShardId(0), 1)));
     SinkConfig {
-        share,
         port: Some(env.settings().server.port),
         held_bytes: config.held_bytes.unwrap_or(usual.held_bytes),
         ignores_epochs: ignores_epochs(env),
         ..usual
     }
-}
-
-/// What this shard takes of a stream that tells of all keys; nothing if its primary has a stream for each shard.
-pub(super) fn share(env: &Env) -> Option<Share> {
-    let is_single = env.settings().replication.single_source && env.shards() > 1;
-    is_single.then(|| Share {
-        shard: env.id(),
-        shards: env.shards(),
-    })
-}
-
-/// The shard of the primary whose stream this shard reads.
-pub(super) fn followed_stream(env: &Env) -> ShardId {
-    share(env).map_or(env.id(), |_| ShardId(0))
 }
 
 /// The only member with this host. Members that share one cannot get each other's address.

@@ -1,7 +1,7 @@
 //! A sync that would discard writes which its source never had sets the old copy aside.
 //!
-//! The checkpoint holds that copy until the new one is whole (`visibility`). If some shard has found such writes, all shards
-//! leave the checkpoint's files by a snapshot, and shard 0 moves these files instead of dropping the checkpoint.
+//! The checkpoint holds that copy until the new one is whole (`visibility`). If it has such writes, the node
+//! leaves the checkpoint's files by a snapshot, and moves these files instead of dropping the checkpoint.
 
 use super::{Context, Replication};
 use crate::base::{Env, Mutation, NodeEvent};
@@ -20,7 +20,7 @@ const REDIS_BRANCH_SHIFT: u32 = 96;
 pub(crate) struct SharedDiscards {
     /// Why the copy of the present checkpoint has to be kept, if it has to.
     reason: Mutex<Option<AsideReason>>,
-    /// A shard has answered the last `Settle` although it needs files of that copy.
+    /// The node has answered the last `Settle` although it needs files of that copy.
     is_copy_in_use: AtomicBool,
     /// How many copies were set aside since the shards started, and the last one's directory.
     done: Mutex<(u64, String)>,
@@ -31,7 +31,7 @@ impl SharedDiscards {
         self.done.lock().clone()
     }
 
-    /// Shard 0 is about to ask all shards to settle.
+    /// The node is about to settle.
     pub(super) fn begin_settling(&self) {
         self.is_copy_in_use.store(false, SeqCst);
     }
@@ -68,7 +68,7 @@ fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> 
 }
 
 impl Replication {
-    /// The state at `new` is about to replace this shard's.
+    /// The state at `new` is about to replace this node's.
     pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
         match judge(self.history(), self.last_offset(), new) {
             // Lost deletions matter only within a history.
@@ -78,7 +78,7 @@ impl Replication {
         }
     }
 
-    /// A snapshot from a Redis may replace this shard's state. Redis's stream does not tell whether it has all of an earlier one.
+    /// A snapshot from a Redis may replace this node's state. Redis's stream does not tell whether it has all of an earlier one.
     pub(super) fn note_replacement_by_redis(&self, cx: &mut Context<'_>) {
         let last = self.history().branch_of_entry(self.last_offset());
         let last = last.or(self.history().branches().first());
@@ -88,13 +88,13 @@ impl Replication {
         }
     }
 
-    /// Whether this shard needs no file of a copy that is to be set aside. If it does, it takes a snapshot.
+    /// Whether the node needs no file of a copy that is to be set aside. If it does, it takes a snapshot.
     pub(super) fn leave_old_files(&self, env: &Env, log: &mut Log) -> bool {
         let discards = &self.shared.discards;
         if !log.uses_pinned_files() {
             return true;
         }
-        // A snapshot that is arriving waits for this answer, and shard 0 will ask again after it.
+        // A snapshot that is arriving waits for this answer, and the node settles again after it.
         if self.install.is_some() || discards.reason.lock().is_none() {
             discards.is_copy_in_use.store(true, SeqCst);
             return true;
@@ -105,13 +105,13 @@ impl Replication {
         false
     }
 
-    /// On shard 0: the new copy is whole and durable.
+    /// The new copy is whole and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
             Some(reason) => {
                 let is_in_use = self.shared.discards.is_copy_in_use.load(SeqCst);
-                assert!(!is_in_use, "no shard needs the files that are moved");
+                assert!(!is_in_use, "the log needs none of the files that are moved");
                 let job = AsideJob::new(cx.log.layout(), reason, cx.env.now().unix.0);
                 self.aside = Some(Box::new(job));
             }
@@ -157,10 +157,8 @@ impl Replication {
     }
 }
 
-/// A store that another shard has latched counts as having keys.
 fn is_empty(cx: &mut Context<'_>) -> bool {
-    let is_empty = cx.stores.inspect(cx.env.id(), |of| of.keyspace.is_empty());
-    is_empty == Some(true) && cx.scripts.library_effects().is_empty()
+    cx.stores.are_empty() && cx.scripts.library_effects().is_empty()
 }
 
 #[cfg(test)]

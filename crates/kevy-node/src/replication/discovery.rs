@@ -181,7 +181,7 @@ impl Replication {
     }
 
     /// The server that was named by its clients' port is down. If it was a member of a cluster, the others know the primary.
-    pub(super) fn look_for_known_cluster(&mut self, env: &Env) {
+    pub(super) fn look_for_known_cluster(&mut self) {
         if self.discovery.knows_cluster
             && !self.is_changing()
             && self.psync().is_some_and(|psync| !psync.is_identified())
@@ -191,7 +191,7 @@ impl Replication {
                 host: finder.given().host.clone(),
                 port_base: finder.given().port,
             };
-            self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
+            self.begin_decided_change(Next::Follow(upstream, Epoch(0)));
         }
     }
 
@@ -230,7 +230,7 @@ impl Replication {
                     let port_base = port;
                     let upstream = Upstream { host, port_base };
                     tracing::info!("The cluster's primary is at {upstream}");
-                    self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
+                    self.begin_decided_change(Next::Follow(upstream, Epoch(0)));
                 }
             }
         }

@@ -2,13 +2,10 @@
 //! only when the step has been taken.
 
 use super::Replication;
-use super::node::{NodeMessage, ShardMessage};
+use super::messages::{NodeMessage, ShardMessage};
 use super::redis::RedisStep;
 use crate::base::{Caller, Reply};
-use crate::durability::Commit;
-use crate::store::Waiting;
 use kevy_proto::election::NodeId;
-use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use std::time::Duration;
@@ -17,48 +14,35 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) enum Event {
     ToNode(NodeMessage),
-    ToShard(ShardId, ShardMessage),
+    /// Take this step behind all that is queued.
+    Step(ShardMessage),
     ToAllShards(ShardMessage),
     /// Let the writes of all shards' clients wait.
     HoldWrites,
-    /// Ask the other shards how far their streams are, for the snapshot of this number.
-    AskForOffsets(u64),
-    /// Ask all shards, this one included, for the publications of this round.
-    AskAllForOffsets(u64),
     Reply(Caller, Reply),
-    /// Queue a claim on this shard's store.
-    Claim(Waiting),
-    /// End one.
-    ReleaseClaim(TransactionId),
-    /// Ask a shard for an exclusive claim on its store.
-    AskForClaim(ShardId, TransactionId),
-    /// Let it end that claim.
-    AskToRelease(ShardId, TransactionId),
     /// What is refused has changed, and perhaps whether keys expire.
     AdmissionChanged,
-    /// Write the primary's snapshot, which is in place, to disk.
-    SaveInstalled,
-    /// This shard writes from now on, beginning with this transaction if it was elected.
-    Promoted(Option<Commit>),
-    /// This shard follows from now on: nobody waits for keys to write any more.
+    /// Let the writes that were admitted run, log them, and call [`Replication::quiesced`].
+    Quiesce,
+    /// This node writes from now on.
+    Promoted,
+    /// This node follows from now on: nobody waits for keys to write any more.
     Demoted,
-    /// Restart with the primary's shard count.
-    AdoptShards(u16),
     Election(Notice),
-    /// Tell all shards of a node that follows a Redis.
+    /// A step of a node that follows a Redis.
     Redis(RedisStep),
 }
 
 /// What the election has to know of replication.
 #[derive(Debug)]
 pub(crate) enum Notice {
-    /// It has to know now how far this shard is.
+    /// It has to know now how far this node is.
     PositionDue,
-    /// Whether this shard fetches from a voter.
+    /// Whether this node fetches from a voter.
     CatchingUp(bool),
-    /// A shard has stopped serving reads.
-    ShardHidden(ShardId),
-    /// All shards are about to serve reads again.
+    /// The node has stopped serving reads.
+    Hidden,
+    /// It is about to serve reads again.
     Consistent,
     /// This member cannot open the epoch in which it was elected.
     CannotLead(Epoch),
@@ -80,13 +64,14 @@ impl Replication {
         !self.events.is_empty()
     }
 
-    /// Tells the node of this process something; it lives on shard 0.
+    /// Reports a step behind all that is queued.
     pub(crate) fn tell_node(&mut self, message: NodeMessage) {
         self.events.push(Event::ToNode(message));
     }
 
-    pub(crate) fn tell_shard(&mut self, shard: ShardId, message: ShardMessage) {
-        self.events.push(Event::ToShard(shard, message));
+    /// Takes a step behind all that is queued.
+    pub(crate) fn take_next(&mut self, step: ShardMessage) {
+        self.events.push(Event::Step(step));
     }
 
     pub(crate) fn tell_shards(&mut self, message: ShardMessage) {

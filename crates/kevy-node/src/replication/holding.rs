@@ -14,7 +14,7 @@ const HOLD_LIMIT: Duration = Duration::from_secs(3);
 pub(super) enum Hold {
     /// The outcome of a handover, which has a timeout of its own.
     Handover,
-    /// That this shard follows the successor: until then a client that comes back would take it for the primary.
+    /// That this node follows the successor: until then a client that comes back would take it for the primary.
     Successor { until: Instant, is_known: bool },
     /// As many as `min_replicas_to_write`.
     Replicas { until: Instant },
@@ -74,9 +74,9 @@ impl Replication {
         let is_overdue = self
             .hold_deadline()
             .is_some_and(|until| until <= env.now().monotonic);
-        // Any shard that refuses writes does so for all.
+        // The other shards refuse writes until they have been told otherwise.
         let is_open =
-            self.good_replicas(env) >= wanted && stores.admission_elsewhere().writes.is_none();
+            self.shared.good_replicas() >= wanted && stores.published_admission().writes.is_none();
         let is_met = match hold {
             Hold::Handover => false,
             Hold::Successor { is_known, .. } => is_known && self.is_replica(),

@@ -1,200 +1,210 @@
 //! A snapshot from the primary: built beside the keys, put in their place at once, written to disk, and only then gone on from.
 //!
 //! While it comes, nobody reads: a replica that is to be replaced is nobody's state. The old keys stay until the new ones are
-//! complete. On disk they stay until all shards are consistent again (`visibility`).
+//! complete. On disk they stay until the new ones are durable (`visibility`).
 
-use super::config::share;
-use super::events::Event;
-use super::node::NodeMessage;
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
-use crate::store::Waiting;
-use kevy_engine::Keyspace;
-use kevy_engine::keyspace::{ExpiryMode, Partition};
-use kevy_log::{IncomingSnapshot, ReceivedSnapshot};
-
+use crate::store::Replacement;
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_log::{SnapshotReader, changes_libraries};
+use kevy_proto::log::{Entry, Requests};
 use kevy_proto::replication::Position;
-
-use kevy_replicate::{Contained, Sink};
+use kevy_proto::resp::RequestBuffer;
 
 /// A snapshot that comes, or takes its place.
 #[derive(Debug)]
 pub(super) enum Install {
-    Loading(IncomingSnapshot),
-    Received(ReceivedSnapshot, Position, Step),
+    Loading(IncomingKeys),
+    /// All of it is in the stores' replacements, with these function libraries. Readers have to know that nothing is shown.
+    Complete(Position, Vec<RequestBuffer>),
+    /// It is in place, and to be written.
+    InPlace(Position),
+    Writing(Position),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// Readers have to know that nothing is shown.
-    Complete,
-    /// A claim on the store is queued.
-    Queued,
-    /// It is in place, and to be written.
-    InPlace,
-    Writing,
+/// Reads a snapshot while it arrives.
+#[derive(Debug, Default)]
+pub(crate) struct IncomingKeys {
+    reader: SnapshotReader,
+    libraries: Vec<RequestBuffer>,
+    /// The key count in its last entry.
+    keys: Option<u64>,
+    fault: Option<String>,
+}
+
+impl IncomingKeys {
+    /// Hands the effects in the next chunk to `apply`. A fault is reported at the end.
+    pub(crate) fn take(&mut self, chunk: &[u8], mut apply: impl FnMut(&Requests<'_>)) {
+        if self.fault.is_some() {
+            return;
+        }
+        let read = self.reader.take(chunk, |entry| {
+            match entry {
+                Entry::Effects(requests) => {
+                    requests.for_each(|args| {
+                        if changes_libraries(args) {
+                            self.libraries.push(RequestBuffer::from_args(args));
+                        }
+                    });
+                    apply(requests);
+                }
+                Entry::SnapshotBegin(_) | Entry::Reached(_) => {}
+                Entry::SnapshotEnd { keys } => self.keys = Some(*keys),
+                Entry::Part(..)
+                | Entry::Piece(_)
+                | Entry::Dropped { .. }
+                | Entry::Skipped { .. }
+                | Entry::Position(_)
+                | Entry::EarlierRunsSettled => return Err("it has an unexpected entry type".into()),
+            }
+            Ok(())
+        });
+        self.fault = read.err();
+    }
+
+    /// The last chunk has arrived, and the stores have `loaded` so many keys, or could not apply a request. Returns the libraries.
+    fn finish(self, loaded: Result<u64, String>) -> Result<Vec<RequestBuffer>, String> {
+        self.fault.map_or(Ok(()), Err)?;
+        let found = loaded.map_err(|request| format!("cannot apply the command {request}"))?;
+        if self.reader.is_whole() && self.keys == Some(found) {
+            Ok(self.libraries)
+        } else {
+            Err(format!("it is incomplete after {found} keys"))
+        }
+    }
 }
 
 impl Replication {
     /// A snapshot begins.
-    pub(super) fn begin_install(&mut self, env: &mut Env) {
-        let partition = Partition {
-            index: env.id().0,
-            count: env.shards(),
+    pub(crate) fn begin_install(&mut self) {
+        self.install = Some(Box::new(Install::Loading(IncomingKeys::default())));
+        self.node.begin_sync();
+    }
+
+    pub(crate) fn is_loading_snapshot(&self) -> bool {
+        matches!(self.install.as_deref(), Some(Install::Loading(_)))
+    }
+
+    /// Exchanges the reader of the snapshot, so that its keys can be loaded into all stores. False if none is arriving.
+    pub(crate) fn swap_incoming(&mut self, other: &mut IncomingKeys) -> bool {
+        let Some(Install::Loading(incoming)) = self.install.as_deref_mut() else {
+            return false;
         };
-        let seed = env.rng().next_u64();
-        let mut keyspace = Keyspace::with_partition(seed, partition);
-        crate::store::track_access(&mut keyspace, env.settings(), env.eviction());
-        self.install = Some(Box::new(Install::Loading(IncomingSnapshot::new(keyspace))));
-        self.tell_node(NodeMessage::Syncing);
+        std::mem::swap(incoming, other);
+        true
     }
 
-    /// More of it.
-    pub(super) fn take_chunk(&mut self, env: &Env, chunk: &[u8]) {
-        if let Some(Install::Loading(incoming)) = self.install.as_deref_mut() {
-            let takes_all = share(env).is_none();
-            incoming.take(chunk, env.now(), |key| {
-                takes_all || env.map().owner_of_key(key) == env.id()
-            });
-        }
-    }
-
-    /// It will not be completed: what is here stays, and is shown again if it may be.
-    pub(super) fn abort_install(&mut self, env: &Env) {
+    /// It will not be completed: what is here stays, and is shown again if it may be. All stores are latched.
+    pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
+        cx.stores.drop_replacements(cx.env, Replacement::FullSync);
         self.install = None;
-        self.end_sync(env);
+        self.end_sync();
     }
 
-    /// An elected member stays hidden until it leads: its other shards may be anywhere in their fetches.
-    fn end_sync(&mut self, env: &Env) {
-        if !self.is_partially_synced && !self.fetches_without_cuts(env) {
-            self.tell_node(NodeMessage::SyncEnded);
+    fn end_sync(&mut self) {
+        if !self.is_partially_synced {
+            self.node.end_sync();
         }
     }
 
     /// Nobody sees what is here before it is replaced as a whole.
     pub(super) fn hide_partial_sync(&mut self) {
         self.is_partially_synced = true;
-        self.tell_node(NodeMessage::Syncing);
+        self.node.begin_sync();
     }
 
-    /// All of it has come.
-    pub(super) fn end_install(&mut self, env: &Env, position: Position) {
-        let is_loading = |install: &mut Box<Install>| matches!(**install, Install::Loading(_));
-        let Some(Install::Loading(incoming)) =
-            self.install.take_if(is_loading).map(|install| *install)
-        else {
+    /// All of it has come, and `loaded` is what the stores have made of it. They are latched.
+    pub(crate) fn end_install(
+        &mut self,
+        cx: &mut Context<'_>,
+        position: Position,
+        loaded: Result<u64, String>,
+    ) {
+        let mut incoming = IncomingKeys::default();
+        if !self.swap_incoming(&mut incoming) {
             return;
-        };
-        match incoming.finish() {
-            Ok(received) => {
-                self.install = Some(Box::new(Install::Received(
-                    received,
-                    position,
-                    Step::Complete,
-                )));
-            }
+        }
+        match incoming.finish(loaded) {
+            Ok(libraries) => self.install = Some(Box::new(Install::Complete(position, libraries))),
             Err(fault) => {
                 tracing::error!(
-                    shard = env.id().0,
                     "The primary's snapshot cannot be used, and is requested again: {fault}"
                 );
                 if let Some(sink) = self.sink_mut() {
-                    sink.refuse_snapshot(env.now().monotonic);
+                    sink.refuse_snapshot(cx.env.now().monotonic);
                 }
-                env.emit(NodeEvent::SnapshotRejected(&fault));
-                self.abort_install(env);
+                cx.env.emit(NodeEvent::SnapshotRejected(&fault));
+                self.abort_install(cx);
             }
         }
     }
 
-    /// Takes the next step to put a complete snapshot in place.
-    pub(crate) fn go_on_installing(&mut self, cx: &mut Context<'_>) {
-        match self.install.as_deref_mut() {
-            Some(Install::Received(_, _, step @ Step::Complete)) if self.is_hidden_everywhere => {
-                *step = Step::Queued;
-                self.events.push(Event::Claim(Waiting::Install));
-            }
-            Some(Install::Received(_, _, step @ Step::InPlace))
-                if cx.log.may_save_full_sync(cx.env) =>
-            {
-                *step = Step::Writing;
-                self.events.push(Event::SaveInstalled);
-            }
-            Some(_) | None => {}
-        }
+    /// Whether a complete snapshot may take the place of the keys.
+    pub(crate) fn is_install_due(&self) -> bool {
+        self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Nobody has locks: the new keys take the place of the old ones.
-    pub(crate) fn install_granted(&mut self, cx: &mut Context<'_>) {
-        if let Some(Install::Received(_, position, Step::Queued)) = self.install.as_deref() {
-            self.note_replacement(cx, position);
-        }
-        let Some(Install::Received(received, _, step @ Step::Queued)) = self.install.as_deref_mut()
-        else {
-            return;
+    /// Does that. All stores are latched.
+    pub(crate) fn install(&mut self, cx: &mut Context<'_>) {
+        let Some(Install::Complete(position, libraries)) = self.install.take().map(|of| *of) else {
+            unreachable!("the install is due");
         };
-        *step = Step::InPlace;
-        let store = cx.stores.own();
-        store.prepare_for_flush(cx.env.now());
-        std::mem::swap(&mut store.keyspace, &mut received.keyspace);
-        store.synced_keys = Some(store.keyspace.len());
-        // What waited because the log could not be written, or for locks, is of the old keys.
+        self.note_replacement(cx, &position);
+        self.install = Some(Box::new(Install::InPlace(position)));
+        // What has waited because the log could not be written is of the old keys.
         self.pending.clear();
-        let old = std::mem::replace(&mut received.keyspace, Keyspace::new(0));
-        cx.stores.free_keyspace(old);
-        tracing::info!(
-            shard = cx.env.id().0,
-            keys = cx.stores.own().keyspace.len(),
-            "The primary's snapshot is loaded"
-        );
-        cx.scripts.replace_libraries(&received.libraries);
-        cx.env.emit(NodeEvent::SnapshotInstalled);
         cx.log.abandon_saving();
-        cx.stores.own().keyspace.set_expiry_mode(ExpiryMode::Hide);
-        cx.clients.configure_store(cx.env, cx.stores, cx.env.id());
-        cx.stores.own().adopt_injection(cx.env);
-        cx.clients
-            .note_replaced(cx.env, cx.stores, cx.env.id(), |_| true);
+        let mut keys = 0;
+        for id in cx.env.all_shards() {
+            let store = cx.stores.get(id);
+            let new = store.replacement(Replacement::FullSync).take();
+            store.prepare_for_flush(cx.env.now());
+            let old = std::mem::replace(&mut store.keyspace, *new.expect("every store has loaded"));
+            store.synced_keys = Some(store.keyspace.len());
+            keys += store.keyspace.len();
+            store.keyspace.set_expiry_mode(ExpiryMode::Hide);
+            store.adopt_injection(cx.env);
+            cx.stores.free_keyspace(old);
+            cx.clients.configure_store(cx.env, cx.stores, id);
+            cx.clients.note_replaced(cx.env, cx.stores, id, |_| true);
+        }
+        tracing::info!(keys, "The primary's snapshot is loaded");
+        cx.scripts.replace_libraries(&libraries);
+        cx.env.emit(NodeEvent::SnapshotInstalled);
         cx.clients.invalidate_all_caches(cx.env);
-        self.go_on_installing(cx);
+    }
+
+    /// Whether the keys that were put in place are to be written now. They then count as being written.
+    pub(crate) fn poll_installed(&mut self, cx: &mut Context<'_>) -> bool {
+        if let Some(install) = self.install.as_deref_mut()
+            && let Install::InPlace(position) = install
+            && cx.log.may_save_full_sync(cx.env)
+        {
+            *install = Install::Writing(position.clone());
+            return true;
+        }
+        false
     }
 
     /// A snapshot file was adopted, or failed: if it was of the new state, the stream goes on, or it is written once more.
     pub(crate) fn install_written(&mut self, env: &Env, is_adopted: bool) {
-        let now = env.now().monotonic;
-        let Some(Install::Received(received, position, step @ Step::Writing)) =
-            self.install.as_deref_mut()
-        else {
+        let Some(Install::Writing(position)) = self.install.as_deref() else {
             return;
         };
+        let position = position.clone();
         if !is_adopted {
-            *step = Step::InPlace;
+            self.install = Some(Box::new(Install::InPlace(position)));
             return;
         }
-        let (run, reached, position) = (
-            std::mem::take(&mut received.run),
-            std::mem::take(&mut received.reached),
-            position.clone(),
-        );
         self.install = None;
-        let Position { history, offset } = position.clone();
-        let tip = history.tip().map(|tip| tip.id);
-        self.source.adopt(history, offset, true);
-        self.is_partially_synced = false;
-        self.is_diverged = false;
+        self.source.adopt(position.history, position.offset, true);
+        (self.is_partially_synced, self.is_diverged) = (false, false);
         if let Some(sink) = self.sink_mut() {
             // It is durable once its position is, which is written when the state is shown.
-            sink.installed(now);
+            sink.installed(env.now().monotonic);
         }
-        self.restart_marks(offset);
-        let contained = match share(env) {
-            Some(share) => share.contained(&position),
-            None if self.sink().is_some_and(Sink::has_cuts) => Contained::before_cut(),
-            None => Contained::of_snapshot(tip, run, reached),
-        };
-        self.tell_node(NodeMessage::Contained(contained, tip));
-        self.tell_node(NodeMessage::Position(position));
-        self.end_sync(env);
+        self.restart_marks(position.offset);
+        self.end_sync();
     }
 }

@@ -2,24 +2,24 @@
 
 use super::asking::QUESTION;
 use super::client_port::Preamble;
-use super::config::{followed_stream, member_at};
+use super::config::member_at;
 use super::discovery::is_probe;
 use super::redis::Redis;
 use super::{Replication, Role};
 use crate::base::{Door, Env, Peer, Slot};
-use crate::durability::Log;
 use crate::metrics::Metrics;
 use bytes::{Buf, Bytes};
+use kevy_proto::ids::ShardId;
 use kevy_replicate::psync::Psync;
-use kevy_replicate::{LinkId, Sink, Source};
+use kevy_replicate::{LinkId, Share, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How much is asked of a machine at a time.
 const ROOM_BYTES: usize = 64 * 1024;
-/// How many entries may wait for locks before no more are read.
+/// How many entries may wait for the stores before no more are read.
 const PENDING_ENTRIES: usize = 1024;
 
-/// Connections of one shard.
+/// The connections of replication.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     /// Replicas are numbered in the order in which they connect.
@@ -89,6 +89,20 @@ pub fn needs_fresh_address(number: u64) -> bool {
     (number & !QUESTION) >> 56 == 1
 }
 
+/// The shard whose port for replicas a connection has come to. The port of the clients counts as shard 0's.
+fn listener_of(env: &Env, peer: &Peer) -> Share {
+    let port = peer
+        .local_address
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse::<u16>().ok());
+    let index = port.and_then(|port| port.checked_sub(env.settings().replication_port_base()));
+    let shards = env.shards();
+    Share {
+        shard: ShardId(index.filter(|index| *index < shards).unwrap_or(0)),
+        shards,
+    }
+}
+
 impl Link {
     /// Fetches what is to be sent next, if nothing waits for that.
     fn refill(&mut self, source: &mut Source, role: &mut Role, mut psync: Option<&mut Psync>) {
@@ -152,11 +166,10 @@ impl Replication {
         let link = self.links.link_of(number);
         if let (Some(link), Some(psync)) = (link, self.psync_mut()) {
             psync.handle_closed(link, reason, env.now().monotonic);
-            return self.look_for_known_cluster(env);
+            return self.look_for_known_cluster();
         }
         if !std::mem::replace(&mut self.links.is_unreachable, true) {
-            let shard = env.id().0;
-            tracing::warn!(shard, "Cannot connect to the primary, retrying: {reason}");
+            tracing::warn!("Cannot connect to the primary, retrying: {reason}");
         }
         let now = env.now().monotonic;
         if let Some(link) = link
@@ -205,7 +218,8 @@ impl Replication {
                 self.has_had_replica = true;
                 self.source.set_identity(env.identity());
                 self.apply_settings(env);
-                self.source.handle_open(id, &peer.address, now);
+                self.source
+                    .handle_open_view(id, &peer.address, listener_of(env, peer), now);
             }
             (End::Primary(id), Role::Replica(following)) if following.sink.awaits(id) => {
                 self.links.is_unreachable = false;
@@ -217,7 +231,7 @@ impl Replication {
                 });
                 following.sink.handle_connected(id, now);
                 if following.is_client_port {
-                    (preamble, output) = Preamble::begin(followed_stream(env));
+                    (preamble, output) = Preamble::begin();
                 }
             }
             (End::Question(_) | End::Probe(_), _) => {}
@@ -263,8 +277,7 @@ impl Replication {
     }
 
     /// Whether bytes of a connection of replication are welcome.
-    pub(crate) fn link_wants_bytes(&mut self, log: &Log, slot: Slot) -> bool {
-        let is_congested = log.is_congested();
+    pub(crate) fn link_wants_bytes(&mut self, slot: Slot, is_congested: bool) -> bool {
         let wants = self.wants_stream() && !is_congested;
         match self.links.by_slot.get_mut(&slot) {
             Some(link) => {

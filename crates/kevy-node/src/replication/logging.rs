@@ -1,6 +1,6 @@
 //! Where the log and the stream meet: each entry of the log is one of the stream, and the log says where it began to count.
 
-use super::node::NodeMessage;
+use super::messages::NodeMessage;
 use super::{Context, Replication, Role};
 use crate::base::Env;
 use crate::durability::{Appended, Log};
@@ -70,16 +70,9 @@ impl Marks {
 }
 
 impl Replication {
-    /// Puts what the log has appended into the stream. To be called before any of it can be acknowledged.
-    pub(crate) fn stream_appended(&mut self, env: &Env, log: &mut Log) {
-        while let Some(appended) = log.poll_appended() {
-            let (entry, end, part) = match appended {
-                Appended::Entry { entry, end, part } => (entry, end, part),
-                Appended::Cut(number) => {
-                    self.stream_cut(env, number);
-                    continue;
-                }
-            };
+    /// Puts what the log has appended into the stream. Other shards append too, so this comes first whenever the log is locked.
+    pub(crate) fn stream_appended(&mut self, log: &mut Log) {
+        while let Some(Appended { entry, end }) = log.poll_appended() {
             debug_assert!(
                 !self.is_replica() || self.follows_redis(),
                 "a replica of a kevy writes nothing itself"
@@ -87,11 +80,8 @@ impl Replication {
             let offset = self.source.append(entry);
             let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
             self.marks.note(end, offset, is_new_turn);
-            log.await_replicas_of(env, end, offset, is_new_turn);
-            if let Some(part) = part {
-                self.open.note(&part);
-            }
         }
+        log.set_stream_offset(self.source.last_offset());
     }
 
     /// What was logged as entry `offset` of the primary's stream is behind the log's end.
@@ -127,6 +117,7 @@ impl Replication {
 
     /// Writes down what the state is now.
     pub(super) fn log_position(&mut self, env: &Env, log: &mut Log) {
+        self.stream_appended(log);
         let known = self.position();
         let offset = known.as_ref().map(|position| position.offset);
         self.is_position_unknown = known.is_none();
@@ -161,7 +152,7 @@ impl Replication {
         let synced = cx.log.stable();
         if self.settling_at.is_some_and(|at| at <= synced) && self.leave_old_files(cx.env, cx.log) {
             self.settling_at = None;
-            *self.shared.by_shard[cx.env.id().index()].image.lock() = Some(cx.log.pin());
+            self.image = Some(cx.log.pin());
             self.tell_node(NodeMessage::Settled);
         }
     }

@@ -1,16 +1,13 @@
-//! One shard's part in replication: the machines of `kevy-replicate` joined to its log, its keys and its connections.
+//! The node's part in replication, on shard 0: the machines of `kevy-replicate` joined to the log, the stores and the connections.
 //!
 //! ```text
-//! primary   command -> log entry -+-> journal                  links: sockets <-> Source / Sink
-//!                                 +-> Source -> links          release: a cut becomes visible at once
-//! replica   links -> Sink -> apply -> keys, journal, Source    install: a snapshot takes the place of the keys
-//!                         -> cuts -> node (shard 0) -> release
+//! primary   commits -> log entry -+-> journal                  links: sockets <-> Source / Sink
+//!                                 +-> Source -> links          install: a snapshot takes the place of the keys
+//! replica   links -> Sink -> apply -> stores, journal, Source  role: what the other shards know of all this
 //! ```
 //!
 //! On a primary every entry of the log is an entry of the stream, in the same order. On a replica every entry of the stream is
 //! carried out and logged as one entry, so that the log counts what is applied; a [`Position`] in the log says from where.
-//! What the shards of a replica have to agree on (which cut is next, whether the state may be shown) is decided by
-//! shard 0, its [`node`].
 
 mod apply;
 mod asking;
@@ -18,7 +15,6 @@ mod change;
 mod client_port;
 mod config;
 mod cut_over;
-mod cuts;
 mod discarding;
 mod discovery;
 mod events;
@@ -27,13 +23,14 @@ mod holding;
 mod install;
 mod links;
 mod logging;
+mod messages;
 mod node;
 mod publications;
 mod redis;
 mod refusal;
-mod release;
 mod report;
 mod requests;
+mod role;
 pub(crate) mod spool;
 mod start;
 mod steps;
@@ -50,7 +47,7 @@ pub(crate) use events::Notice;
 pub(crate) use links::Side;
 #[doc(hidden)]
 pub use links::needs_fresh_address;
-pub use node::{NodeMessage, ShardMessage};
+pub use messages::{NodeMessage, ShardMessage};
 pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
 pub use report::{ReplicationReport, Standing};
@@ -68,19 +65,16 @@ use crate::durability::Log;
 use crate::metrics::Metrics;
 use crate::scripting::Scripts;
 use crate::store::{Stores, StreamProgress};
+pub(crate) use apply::Taken;
 use asking::Question;
 use config::new_source;
-use crossbeam_utils::CachePadded;
-use cuts::{Cutting, SharedCuts};
 use discarding::SharedDiscards;
 use discovery::Discovery;
 pub(crate) use events::Event;
 use full_sync::FullSync;
+pub(crate) use install::IncomingKeys;
 use install::Install;
-use kevy_log::OpenParts;
-use kevy_log::ShardImage;
 use kevy_proto::election::ShardPosition;
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{Epoch, History, Position};
 use kevy_proto::time::Instant;
 use kevy_replicate::psync::Psync;
@@ -89,18 +83,18 @@ use links::Links;
 use logging::Marks;
 use node::Node;
 use parking_lot::Mutex;
-use publications::{Relaying, Shown};
+use publications::Relaying;
 use redis::{Redis, SharedRedis};
+pub(crate) use role::NodeRole;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use target::Target;
 
 /// A replica acknowledges every second. One that is silent for so long no longer holds back a staged rename; the others still do.
 const REPLICA_SILENCE: Duration = Duration::from_secs(5);
 
-/// One shard's part in replication.
+/// The node's part in replication.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 pub(crate) struct Replication {
@@ -109,32 +103,23 @@ pub(crate) struct Replication {
     role: Role,
     /// Set while the node follows a Redis or a Valkey: as a replica whose sink is stopped, or as the primary of its group.
     redis: Option<Box<Redis>>,
-    /// On shard 0: a snapshot on its way from there.
+    /// A snapshot on its way from there.
     spool: spool::Spool,
     links: Links,
     has_had_replica: bool,
     /// What the store was last told: a replica cannot apply derived effects.
     needs_values: bool,
-    cutting: Cutting,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
-    /// Transactions over several shards that this run wrote.
-    open: OpenParts,
     /// A snapshot on its way to replicas.
     full_sync: Option<Box<FullSync>>,
-    /// A place in the queue of locks was taken for one.
-    is_full_sync_queued: bool,
     /// A snapshot on its way from the primary.
     install: Option<Box<Install>>,
-    /// On shard 0: the old copy on its way aside.
+    /// The old copy on its way aside.
     aside: Option<Box<kevy_log::AsideJob>>,
-    /// Entries that may be applied and wait for locks.
+    /// Entries that wait for the stores, or for the disk.
     pending: VecDeque<Incoming>,
-    /// A place in the queue of locks was taken for them.
-    is_apply_queued: bool,
     budget: apply::Budget,
-    /// For the replies to applied commands; kept for its memory.
-    replayer: kevy_log::Replayer,
     /// Whether readers may see the state. Not while it is no state that the primary had.
     is_shown: bool,
     /// What is here may be a mixture of two states: only a whole snapshot ends that.
@@ -143,12 +128,13 @@ pub(crate) struct Replication {
     is_diverged: bool,
     /// It has started with a copy that was repaired or set aside, and has not caught up since.
     is_incomplete: bool,
-    /// No shard of this node shows anything, and a crash rolls back to the checkpoint.
+    /// The node shows nothing, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
-    /// A command waits for replicas.
-    is_awaited: bool,
-    /// What shard 0 knows of all of them.
-    node: Option<Box<Node>>,
+    node: Node,
+    /// The files that are pinned for a checkpoint.
+    image: Option<kevy_log::ShardImage>,
+    /// When the entries that could not be applied are tried again.
+    apply_at: Option<Instant>,
     /// What was logged last about the position is that it is unknown.
     is_position_unknown: bool,
     /// The node waits until the log is durable up to here.
@@ -172,38 +158,14 @@ pub(crate) struct Replication {
     events: Vec<Event>,
 }
 
-/// What the shards of a replica know of each other without asking.
-#[derive(Debug)]
+/// What all shards know of replication without asking.
+#[derive(Debug, Default)]
 pub(crate) struct SharedStreams {
-    by_shard: Box<[CachePadded<StreamStatus>]>,
+    role: role::SharedRole,
     pub(crate) redis: SharedRedis,
     pub(crate) discards: SharedDiscards,
-    cuts: CachePadded<SharedCuts>,
     /// The server that was identified last, if it streams over the port of its clients.
     client_port: Mutex<Option<Upstream>>,
-}
-
-#[derive(Debug, Default)]
-struct StreamStatus {
-    /// When it last had everything, in nanoseconds of the monotonic clock; 0 if it never had.
-    current_at: AtomicU64,
-    /// It follows a primary, and the stream flows.
-    is_linked: AtomicBool,
-    /// The files that it has pinned last for a checkpoint.
-    image: Mutex<Option<ShardImage>>,
-    shown: Mutex<Shown>,
-}
-
-impl SharedStreams {
-    pub(crate) fn new(shards: u16) -> Self {
-        Self {
-            by_shard: (0..shards).map(|_| CachePadded::default()).collect(),
-            redis: SharedRedis::default(),
-            discards: SharedDiscards::default(),
-            cuts: CachePadded::default(),
-            client_port: Mutex::default(),
-        }
-    }
 }
 
 /// What replication borrows of the layers below it, and what it is told of the election.
@@ -221,12 +183,11 @@ pub(crate) struct Context<'a> {
 /// How far an elected member has come with fetching from its voters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUp {
-    pub(crate) is_under_way: bool,
     /// Everything is here that it began to fetch since it was elected.
     pub(crate) has_fetched_all: bool,
 }
 
-/// What a shard is.
+/// What a node is.
 #[derive(Debug)]
 enum Role {
     /// Its own clients write.
@@ -241,7 +202,7 @@ struct Following {
     sink: Sink,
     /// Whom it follows; nobody while none is elected.
     upstream: Option<Upstream>,
-    /// The port of `upstream` is that of its clients, and serves the streams of all shards.
+    /// The port of `upstream` is that of its clients.
     is_client_port: bool,
 }
 
@@ -263,9 +224,8 @@ impl Replication {
         history: History,
         offset: u64,
     ) -> Self {
-        let (shards, is_first) = (cx.env.shards(), cx.env.id() == ShardId(0));
         cx.log.begin_streaming();
-        cx.stores.effects().want_labels();
+        cx.log.set_stream_offset(offset);
         Self {
             shared,
             has_marked: false,
@@ -279,24 +239,20 @@ impl Replication {
             links: Links::default(),
             has_had_replica: false,
             needs_values: false,
-            cutting: Cutting::default(),
             marks: Marks::default(),
-            open: OpenParts::default(),
             full_sync: None,
-            is_full_sync_queued: false,
             install: None,
             aside: None,
             pending: VecDeque::new(),
-            is_apply_queued: false,
             budget: apply::Budget::default(),
-            replayer: kevy_log::Replayer::default(),
             is_shown: true,
             is_partially_synced: false,
             is_diverged: false,
             is_incomplete: false,
             is_hidden_everywhere: false,
-            is_awaited: false,
-            node: is_first.then(|| Box::new(Node::new(shards))),
+            node: Node::default(),
+            image: None,
+            apply_at: None,
             is_position_unknown: false,
             settling_at: None,
             fence: None,
@@ -346,13 +302,7 @@ impl Replication {
         }
     }
 
-    /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
-    #[inline]
-    pub(crate) fn writes_nothing(&self) -> bool {
-        self.is_replica() || self.fence.is_some() || self.follows_redis()
-    }
-
-    /// Whom this shard follows.
+    /// Whom this node follows.
     pub(crate) fn upstream(&self) -> Option<&Upstream> {
         match &self.role {
             Role::Primary => None,
@@ -374,8 +324,7 @@ impl Replication {
         self.source.acknowledged_offset(replicas, durably)
     }
 
-    /// How far this shard is: the epoch of its last entry, and how many there are. The first entry of an epoch is a transaction
-    /// over all shards, so in a consistent state they all have the same.
+    /// How far this node is: the epoch of its last entry, and how many there are.
     pub(crate) fn shard_position(&self) -> ShardPosition {
         let offset = self.source.last_offset();
         let branch = self.source.history().branch_of_entry(offset);
@@ -387,7 +336,7 @@ impl Replication {
 
     /// Whether the keys are being walked over for a replica, or are being replaced.
     pub(crate) fn uses_snapshot(&self) -> bool {
-        self.full_sync.is_some() || self.is_full_sync_queued || self.install.is_some()
+        self.full_sync.is_some() || self.install.is_some()
     }
 
     /// Takes over what can be set while the node runs.
@@ -413,13 +362,14 @@ impl Replication {
             sink.handle_timeout(now);
         }
         self.note_durable_offsets(cx.log);
-        self.publish_leading();
-        self.publish_written(cx);
         let progress = StreamProgress {
             last: self.source.last_offset(),
             slowest: self.source.slowest_offset(now, REPLICA_SILENCE),
         };
-        cx.stores.watermark(cx.env.id()).publish_stream(progress);
+        cx.stores.watermark().publish_stream(progress);
+        let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
+        cx.log
+            .set_has_readers(self.source.has_links() || awaits_replicas);
         self.tell_settled(cx);
         self.advance_node(cx);
     }
@@ -436,7 +386,7 @@ impl Replication {
         Instant::earliest(&[
             self.budget.is_behind.then_some(env.now().monotonic),
             self.full_sync_deadline(env),
-            self.cut_deadline(env),
+            self.apply_at,
             self.change_deadline(),
             self.finder_deadline(),
             self.source.deadline(),
@@ -449,11 +399,11 @@ impl Replication {
 
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self, env: &Env) {
+        assert_eq!(env.id().0, 0);
         assert!(
             self.events.is_empty(),
             "events are taken in the turn that made them"
         );
-        assert_eq!(self.node.is_some(), env.id() == ShardId(0));
         assert!(self.pending.iter().is_sorted_by_key(|entry| entry.offset));
         if !self.is_replica() {
             assert!(

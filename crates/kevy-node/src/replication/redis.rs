@@ -1,6 +1,6 @@
 //! Following a Redis or a Valkey. Shard 0 has the one link, and `exec/upstream` applies what comes over it to all stores.
 //!
-//! The node is a replica whose sinks are stopped. Its shards log what is applied as a primary logs its clients' writes, in a history
+//! The node is a replica whose sink is stopped. It logs what is applied as a primary logs its clients' writes, in a history
 //! of their own that begins with each snapshot. A snapshot is loaded once all of it is in the `spool`, and while nothing is shown, so a
 //! restart rolls it back (`visibility`).
 //!
@@ -9,11 +9,11 @@
 mod fields;
 mod work;
 
-use super::change::{Next, Step};
+use super::change::Next;
 use super::config::{backlog_bytes, new_sink};
 use super::cut_over;
 use super::events::Event;
-use super::node::NodeMessage;
+use super::messages::NodeMessage;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What shard 0 tells all shards.
+/// A step that is taken behind all that is queued.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RedisStep {
     /// Follow the server that the shared state names. If `anew`, what is here is to be replaced.
@@ -96,10 +96,10 @@ enum Load {
 
 impl Redis {
     fn note_logged(&mut self, stores: &Stores) {
-        let is_logged = |(id, _, last)| stores.watermark(id).poll(last, ShardId(0));
+        let is_logged = |(_, last)| stores.watermark().poll(last, ShardId(0));
         while let Some((offset, _)) = self
             .unlogged
-            .pop_front_if(|(_, commits)| commits.iter().all(is_logged))
+            .pop_front_if(|(_, commits)| commits.epochs().is_none_or(is_logged))
         {
             if let (Some(offset), Some(psync)) = (offset, &mut self.psync) {
                 psync.logged(offset);
@@ -108,10 +108,12 @@ impl Redis {
     }
 
     fn new(env: &mut Env, upstream: Upstream, is_identified: bool) -> Self {
-        let psync = (env.id() == ShardId(0)).then(|| {
-            let rng = Rng::from_seed(env.rng().next_u64());
-            Box::new(Psync::new(is_identified, rng, env.now().monotonic))
-        });
+        let rng = Rng::from_seed(env.rng().next_u64());
+        let psync = Some(Box::new(Psync::new(
+            is_identified,
+            rng,
+            env.now().monotonic,
+        )));
         Self {
             upstream,
             psync,
@@ -195,9 +197,7 @@ impl Replication {
             return None;
         }
         cx.stores.release();
-        let is_empty = |id| cx.stores.inspect(id, |of| of.keyspace.is_empty()) == Some(true);
-        let has_data =
-            !cx.env.all_shards().all(is_empty) || !cx.scripts.library_effects().is_empty();
+        let has_data = !cx.stores.are_empty() || !cx.scripts.library_effects().is_empty();
         has_data.then_some(
             "following a Redis would replace the group's keys and functions, so remove them first with FLUSHALL and FUNCTION FLUSH",
         )
@@ -241,7 +241,7 @@ impl Replication {
             );
             psync.stop(env.now().monotonic);
             redis.is_cut_over = true;
-            self.begin_decided_change(env, Next::Lead(Epoch(0)));
+            self.begin_decided_change(Next::Lead(Epoch(0)));
         }
     }
 
@@ -260,31 +260,23 @@ impl Replication {
         ))
     }
 
-    /// On shard 0 of an elected primary: all that the Redis has sent is applied.
-    pub(super) fn cut_group_over(&mut self, env: &Env) {
-        if let Some(change) = self.node.as_mut().and_then(|node| node.change.as_mut()) {
-            change.step = Step::Beginning { left: env.shards() };
-        }
+    /// On an elected primary: all that the Redis has sent is applied.
+    pub(super) fn cut_group_over(&mut self) {
+        self.begin_last_step();
         self.events.push(Event::Redis(RedisStep::Leave));
     }
 
-    /// On shard 0: all shards have stopped to write, or to follow if the node `followed`.
-    pub(super) fn begin_following_redis(&mut self, env: &Env, upstream: Upstream, followed: bool) {
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        let anew = followed && !node.is_sound_once_stopped();
-        node.restart(env.shards(), anew);
-        if let Some(change) = &mut node.change {
-            let left = env.shards();
-            (change.step, change.until) = (Step::Beginning { left }, None);
-        }
+    /// The node has stopped to write, or to follow if it `followed`.
+    pub(super) fn begin_following_redis(&mut self, upstream: Upstream, followed: bool) {
+        let anew = followed && !self.node.is_sound();
+        self.node.restart(anew);
+        self.begin_last_step();
         tracing::info!("Following the Redis or Valkey at {upstream}");
         *self.shared.redis.target.lock() = Some(upstream);
         self.events.push(Event::Redis(RedisStep::Follow { anew }));
     }
 
-    /// This shard's store is latched, with all of its commits in the log.
+    /// All commits are in the log.
     pub(crate) fn take_redis_step(&mut self, cx: &mut Context<'_>, step: RedisStep) {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
@@ -302,7 +294,7 @@ impl Replication {
             return;
         };
         if !cx.env.elects() {
-            self.abandon_full_sync(cx.stores);
+            self.abandon_full_sync();
             self.restart_discovery(cx.env, None);
         }
         // Another Redis may continue the stream of the last one.
@@ -365,7 +357,7 @@ impl Replication {
             sink.stop();
         }
         (self.is_partially_synced, self.is_diverged) = (false, false);
-        self.tell_node(NodeMessage::SyncEnded);
+        self.node.end_sync();
     }
 
     /// Ends the link, if there is one: this shard is about to lead, or to follow a kevy.

@@ -1,17 +1,16 @@
-//! What `INFO replication`, `ROLE` and the clients' errors tell of one shard.
+//! What `INFO replication`, `ROLE` and the clients' errors tell of the node.
 
-use super::config::{share, sink_config};
+use super::config::sink_config;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Replication, Role};
 use crate::base::Env;
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::rng::Rng;
 use kevy_replicate::{ReplicaStatus, Sink, SinkStatus};
 use std::time::Duration;
 
-/// What a shard knows of replication.
+/// What shard 0 knows of replication. The other shards report the default.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationReport {
     /// What it is.
@@ -68,7 +67,7 @@ impl Standing {
 }
 
 impl Replication {
-    /// What this shard knows of replication.
+    /// What the node knows of replication.
     pub(crate) fn report(
         &self,
         env: &Env,
@@ -76,7 +75,7 @@ impl Replication {
     ) -> ReplicationReport {
         let now = env.now().monotonic;
         let followed = env.followed().group;
-        if env.id() == ShardId(0) && !env.elects() && self.is_replica() {
+        if !env.elects() && self.is_replica() {
             election.extend(followed.map(|of| ("master_group_id", of.group().to_string())));
         }
         let source = &self.source;
@@ -95,11 +94,7 @@ impl Replication {
             Role::Primary => (Standing::Primary, source.last_offset()),
             Role::Replica(following) => {
                 let of_redis = self.redis_status(env);
-                let mut link = of_redis.unwrap_or_else(|| following.sink.status(now));
-                if share(env).is_some() && env.id() != ShardId(0) {
-                    // All shards count the same entries: the first one tells of them.
-                    (link.offset, link.lag_frames) = (0, 0);
-                }
+                let link = of_redis.unwrap_or_else(|| following.sink.status(now));
                 let offset = link.offset;
                 let standing = Standing::Replica {
                     upstream: following.upstream.clone(),

@@ -2,6 +2,7 @@
 
 use super::Replication;
 use super::change::{Change, INCOMPLETE, Next, Step, address};
+use super::messages::ShardMessage;
 use super::target::address_of;
 use crate::base::{Caller, Env};
 use crate::group::{FailoverState, NOT_PRIMARY};
@@ -54,10 +55,7 @@ impl Replication {
         let (is_incomplete, follows_redis) = (self.lacks_redis_snapshot(), self.follows_redis());
         let is_followed =
             matches!(wish, RoleWish::Follow { host, port } if self.follows_redis_at(host, *port));
-        let Some(node) = self.node.as_deref_mut() else {
-            return;
-        };
-        if node.change.is_some() {
+        if self.node.change.is_some() {
             return self.refuse_change(caller, "ERR another role change is in progress");
         }
         let until = match wish {
@@ -79,17 +77,14 @@ impl Replication {
                 self.reply(caller, Err(error));
             }
             RoleWish::Lead => {
-                node.change = Some(change(Step::Stopping {
-                    left: 0,
-                    next: Next::Lead(Epoch(0)),
-                }));
-                self.stop_following_if_still(env);
+                self.node.change = Some(change(Step::Stopping(Next::Lead(Epoch(0)))));
+                self.take_next(ShardMessage::StopFollowing);
             }
             RoleWish::FailOver { .. } if is_replica => {
                 self.refuse_change(caller, NOT_PRIMARY);
             }
             RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
-                node.change = Some(change(Step::Asking));
+                self.node.change = Some(change(Step::Asking));
                 let address = address(host, *port);
                 self.ask_node(env, &address, &IDENTIFY);
             }
@@ -97,7 +92,7 @@ impl Replication {
         }
     }
 
-    /// The replicas that are connected to this shard.
+    /// The replicas that are connected.
     pub(crate) fn connected_replicas(&self, env: &Env) -> impl Iterator<Item = ReplicaStatus> {
         let all = self.source.replicas(env.now().monotonic);
         all.filter(|replica| !replica.peer.is_empty())
@@ -128,16 +123,13 @@ impl Replication {
     /// Asks the target of a `FAILOVER` which member it is.
     pub(crate) fn ask_for_member_name(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
         let now = env.now().monotonic;
-        if let (
-            RoleWish::FailOver {
-                host,
-                port,
-                timeout,
-            },
-            Some(node),
-        ) = (wish, self.node.as_deref_mut())
+        if let RoleWish::FailOver {
+            host,
+            port,
+            timeout,
+        } = wish
         {
-            node.change = Some(Change {
+            self.node.change = Some(Change {
                 wish: wish.clone(),
                 caller: Some(caller),
                 step: Step::Asking,

@@ -1,4 +1,4 @@
-//! The role with which a shard begins.
+//! The role with which a node begins.
 
 use super::config::new_sink;
 use super::events::Event;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 impl Replication {
     /// The data is loaded, and `recovered` is what it is as replication counts it. Begins as the settings say; `None` on a standalone
-    /// node. This shard's store is latched.
+    /// node. All stores are latched.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -72,13 +72,13 @@ impl Replication {
         ))
     }
 
-    /// Begins to write: `recovered` is what there is. This shard's store is latched.
+    /// Begins to write: `recovered` is what there is. All stores are latched.
     pub(crate) fn start_as_primary(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
         recovered: Option<Position>,
     ) -> Self {
-        let is_empty = cx.stores.own().keyspace.is_empty();
+        let is_empty = cx.stores.are_empty();
         let (mut history, offset) = match recovered {
             Some(position) => (position.history, position.offset),
             // Only an empty key space is where every history begins.
@@ -96,7 +96,7 @@ impl Replication {
         primary
     }
 
-    /// Tells shard 0 the position, with epoch 0 unless an elected primary wrote the last entry: only its branch begins an epoch.
+    /// Tells the scopes the position, with epoch 0 unless an elected primary wrote the last entry: only its branch begins an epoch.
     pub(crate) fn tell_elected_position(&mut self) {
         let (history, mut position) = (self.source.history(), self.shard_position());
         let mut branches = history.branches().iter();
@@ -119,9 +119,9 @@ impl Replication {
     ) -> Self {
         let position = match recovered {
             Some(position) => Some(position),
-            None => (cx.stores.own().keyspace.is_empty() && !is_doubtful).then(Position::empty),
+            None => (cx.stores.are_empty() && !is_doubtful).then(Position::empty),
         };
-        // Keys that a node wrote alone, or placed over other shards, have no position but are a consistent state.
+        // Keys that a node wrote alone have no position but are a consistent state.
         let was_alone = position.is_none() && !is_doubtful;
         let is_known = position.is_some() || was_alone;
         let (history, offset) = match &position {
@@ -131,7 +131,7 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
-        // A repair can leave shards at places that no stream continues together.
+        // A repaired copy may lack writes that it has acknowledged.
         let ballot = cx.env.config().election.and_then(|of| match of.memory {
             kevy_elect::Memory::Ballot(ballot) => Some(ballot),
             kevy_elect::Memory::Lost => None,

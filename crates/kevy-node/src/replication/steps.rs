@@ -1,31 +1,27 @@
-//! A shard's steps in a change of role ([`change`](super::change) decides which).
+//! The node's steps in a change of role ([`change`](super::change) decides which).
 
 use super::change::Fence;
 use super::config::new_sink;
 use super::events::{Event, Notice};
 use super::holding::Hold;
-use super::node::NodeMessage;
+use super::messages::NodeMessage;
 use super::requests::RoleWish;
 use super::target::Target;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
-use crate::durability::Commit;
-use crate::store::Waiting;
-use kevy_log::OpenParts;
 use kevy_proto::replication::{Epoch, HistoryId};
-use kevy_proto::resp::ErrorReply;
 use kevy_replicate::Aim;
 
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
     pub(super) fn fence(&mut self, fence: Fence) {
         self.fence = Some(fence);
-        self.events.push(Event::AdmissionChanged);
-        self.events.push(Event::Claim(Waiting::Quiesce));
+        self.events
+            .extend([Event::AdmissionChanged, Event::Quiesce]);
     }
 
-    /// No transaction is under way, and no write will begin.
+    /// All writes are in the log, and none will begin.
     pub(crate) fn quiesced(&mut self) {
         self.tell_election(Notice::PositionDue);
         self.tell_node(NodeMessage::Quiesced);
@@ -66,9 +62,9 @@ impl Replication {
         anew: bool,
         floor: Epoch,
     ) {
-        self.abandon_full_sync(cx.stores);
+        self.abandon_full_sync();
         self.tell_election(Notice::CatchingUp(false));
-        tracing::info!(shard = cx.env.id().0, "Following {upstream}");
+        tracing::info!("Following {upstream}");
         let aim = Aim {
             floor,
             catch_up: None,
@@ -118,7 +114,7 @@ impl Replication {
 
     /// Nothing changes here for the time being. What there is can be fetched by whoever was elected in `epoch`.
     pub(super) fn seal(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        self.abandon_full_sync(cx.stores);
+        self.abandon_full_sync();
         self.tell_election(Notice::CatchingUp(false));
         if matches!(self.role, Role::Primary) {
             self.leave_redis(cx.env);
@@ -135,7 +131,7 @@ impl Replication {
     /// Takes what another member has beyond this one, which was elected in `epoch`.
     pub(super) fn catch_up(&mut self, env: &Env, upstream: Upstream, epoch: Epoch) {
         let now = env.now().monotonic;
-        tracing::info!(shard = env.id().0, "Catching up from {upstream}");
+        tracing::info!("Catching up from {upstream}");
         self.tell_election(Notice::CatchingUp(true));
         if let Role::Replica(following) = &mut self.role {
             following.sink.set_aim(Aim {
@@ -182,13 +178,7 @@ impl Replication {
     }
 
     /// Begins to write what follows on what is here: a new branch.
-    pub(super) fn begin_to_lead(
-        &mut self,
-        cx: &mut Context<'_>,
-        branch: HistoryId,
-        epoch: Epoch,
-        opening: Option<Commit>,
-    ) {
+    pub(super) fn begin_to_lead(&mut self, cx: &mut Context<'_>, branch: HistoryId, epoch: Epoch) {
         self.leave_redis(cx.env);
         self.drop_upstream_links(cx.env);
         self.restart_discovery(cx.env, None);
@@ -196,25 +186,18 @@ impl Replication {
         self.role = Role::Primary;
         self.fence = None;
         self.hold_for_replicas(cx.env);
-        self.open = OpenParts::default();
         self.is_shown = true;
         self.is_partially_synced = false;
         self.is_diverged = false;
         self.is_hidden_everywhere = false;
         self.source.lead(branch, epoch);
         tracing::info!(
-            shard = cx.env.id().0,
             "Acting as primary from offset {}",
             self.source.next_offset()
         );
         self.log_position(cx.env, cx.log);
-        self.events.push(Event::Promoted(opening));
+        self.events.push(Event::Promoted);
         self.events.push(Event::AdmissionChanged);
         self.tell_node(NodeMessage::Begun);
-    }
-
-    /// Why writes are refused for a while.
-    pub(super) fn fence_refusal(&self) -> Option<ErrorReply> {
-        self.fence.as_ref().map(|_| super::refusal::READONLY)
     }
 }

@@ -1,14 +1,12 @@
 //! Commands that wait for replicas: `WAIT`, `WAITAOF`, and on a replica `REPL.WAIT`.
 //!
-//! Each shard waits for its own stream, from where it is when it is asked; the reply is the least of what they answer.
+//! Shard 0 keeps them, and waits for the stream from where it is when it is asked.
 
-use super::config::share;
 use super::{Replication, Role};
 use crate::base::{Caller, Env, Reply};
 use crate::durability::Log;
 use crate::store::Stores;
 use kevy_member::Written;
-use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::time::Instant;
 use std::fmt;
@@ -34,24 +32,11 @@ pub enum ReplicaQuestion {
 pub struct Token {
     /// The branch that it wrote.
     pub branch: HistoryId,
-    /// For each shard the last entry.
+    /// The last entry, as the only element.
     pub offsets: Vec<u64>,
 }
 
 impl Token {
-    /// What it tells each shard here; nothing if it is of a node with another number of streams.
-    pub(crate) fn for_shards(self, env: &Env) -> Option<Token> {
-        let shards = usize::from(env.shards());
-        match (self.offsets.as_slice(), share(env)) {
-            // All of them count the entries of the one stream.
-            ([offset], Some(_)) => Some(Token {
-                offsets: vec![*offset; shards],
-                ..self
-            }),
-            (offsets, _) => (offsets.len() == shards).then_some(self),
-        }
-    }
-
     /// Reads what `Display` writes.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
@@ -76,7 +61,7 @@ impl fmt::Display for Token {
     }
 }
 
-/// What is waited for on one shard.
+/// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Awaited {
     /// So many replicas have applied everything up to an entry.
@@ -107,10 +92,9 @@ pub enum Awaited {
 }
 
 impl ReplicaQuestion {
-    /// What it comes to on this shard, as far as that is now.
+    /// What it comes to on this node, as far as that is now.
     pub(crate) fn awaited(
         &self,
-        env: &Env,
         replication: Option<&Replication>,
         log: Option<&mut Log>,
     ) -> Awaited {
@@ -131,7 +115,7 @@ impl ReplicaQuestion {
             }
             Self::Reached(ref token) => Awaited::Reached {
                 branch: token.branch,
-                offset: token.offsets.get(env.id().index()).copied().unwrap_or(0),
+                offset: token.offsets.first().copied().unwrap_or(0),
             },
         }
     }
@@ -161,7 +145,11 @@ impl Awaited {
             Self::Reached { branch, offset } => {
                 let reached =
                     replication.and_then(|replication| replication.has_reached(branch, offset));
-                Reply::Counts(vec![usize::from(reached == Some(true))])
+                if reached == Some(true) {
+                    Reply::Done
+                } else {
+                    Reply::Failed((progress.misdirected)())
+                }
             }
         }
     }
@@ -177,16 +165,18 @@ pub struct ReplicaWait {
     written: Written,
 }
 
-/// Those who wait on one shard. A standalone server has them too: it syncs its log, and may get replicas meanwhile.
+/// Those who wait. A standalone server has them too: it syncs its log, and may get replicas meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Waits(Vec<ReplicaWait>);
 
 /// What a shard has of the things that are waited for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Progress<'a> {
     pub(crate) replication: Option<&'a Replication>,
     pub(crate) log: Option<&'a Log>,
     pub(crate) stores: &'a Stores,
+    /// Makes the error that says where writes go.
+    pub(crate) misdirected: &'a dyn Fn() -> kevy_proto::resp::ErrorReply,
 }
 
 impl Waits {
@@ -215,7 +205,7 @@ impl Waits {
         });
     }
 
-    /// The shard's stream has begun with the state at `start`, which has every write that is waited for.
+    /// The stream has begun with the state at `start`, which has every write that is waited for.
     pub(crate) fn begin_stream(&mut self, start: u64) {
         for wait in &mut self.0 {
             if let Awaited::Applied { offset, .. } | Awaited::Durable { offset, .. } =
@@ -233,20 +223,12 @@ impl Waits {
     }
 
     /// Ends the waits that are over, and returns their replies.
-    pub(crate) fn take_ended(
-        &mut self,
-        env: &mut Env,
-        progress: Progress<'_>,
-    ) -> Vec<(Caller, Reply)> {
+    pub(crate) fn take_ended(&mut self, env: &Env, progress: Progress<'_>) -> Vec<(Caller, Reply)> {
         let now = env.now().monotonic;
         let is_over = |wait: &mut ReplicaWait| {
             wait.until.is_some_and(|until| until <= now) || wait.is_reached(progress)
         };
         let over: Vec<_> = self.0.extract_if(.., is_over).collect();
-        // Only shard 0 hears of followers.
-        if env.id() == ShardId(0) && over.iter().any(|wait| !wait.written.is_empty()) {
-            env.other_shards().for_each(|shard| env.wake(shard));
-        }
         over.iter()
             .map(|wait| (wait.caller, wait.awaited.reply(progress)))
             .collect()
@@ -283,11 +265,6 @@ impl ReplicaWait {
 }
 
 impl Replication {
-    /// Says whether a client waits for replicas, which then get every write at once.
-    pub(crate) fn set_awaited(&mut self, is_awaited: bool) {
-        self.is_awaited = is_awaited;
-    }
-
     /// Whether an entry of a branch is applied here; nothing if that branch is not known here.
     fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
         let position = match &self.role {

@@ -1,4 +1,4 @@
-//! Shard 0 hosts the member: it carries its connections and disk operations, and asks all shards for barriers and flushes.
+//! Shard 0 hosts the member: it carries its connections and disk operations, and asks all shards for barriers.
 
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
@@ -7,6 +7,7 @@ use crate::group::own_announcement;
 use kevy_log::DiskOperation;
 use kevy_member::{Action, LinkId, Member, MemberConfig, Notice, Policy};
 use kevy_proto::election::{Positions, ShardPosition};
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -33,8 +34,8 @@ pub(crate) struct Control {
     links: BTreeMap<Slot, LinkId>,
     slots: BTreeMap<LinkId, Slot>,
     connects: VecDeque<(u64, String)>,
-    /// How many shards have confirmed the barrier, and each kind of flush.
-    confirmed: [u16; 4],
+    /// How many shards have confirmed the barrier.
+    confirmed: u16,
     /// Who waits for the end of the move from here.
     mover: Option<Caller>,
     events: Vec<Event>,
@@ -90,7 +91,11 @@ impl Control {
         if let Some(rank) = rank.ok().filter(|rank| rank.epoch > Epoch(0)) {
             member = member.with_elected_copy(rank);
         }
-        if cx.log.follows_clean_shutdown {
+        if cx
+            .log
+            .as_ref()
+            .is_some_and(|log| log.follows_clean_shutdown)
+        {
             member = member.with_intact_log();
         }
         Some(Self {
@@ -101,7 +106,7 @@ impl Control {
             links: BTreeMap::new(),
             slots: BTreeMap::new(),
             connects: VecDeque::new(),
-            confirmed: [0; 4],
+            confirmed: 0,
             mover: None,
             events: Vec::new(),
         })
@@ -120,7 +125,7 @@ impl Control {
     pub(super) fn check(&self, shards: u16) {
         self.member.check();
         assert!(self.events.is_empty() && self.links.len() == self.slots.len());
-        assert!(self.confirmed.iter().all(|count| *count < shards));
+        assert!(self.confirmed < shards);
     }
 
     pub(super) fn take_events(&mut self) -> Vec<Event> {
@@ -185,9 +190,9 @@ impl Control {
             }
             Action::Publish(view) => tell_all(ScopeMessage::View(view)),
             Action::Barrier(number) => tell_all(ScopeMessage::Mark(number)),
-            Action::Flush(kind, number) => tell_all(ScopeMessage::Flush(kind, number)),
-            Action::Acknowledged if env.settings().replication.min_replicas_to_write > 0 => {
-                env.other_shards().for_each(|shard| env.wake(shard));
+            Action::Flush(kind, number) => {
+                let flush = ScopeMessage::Flush(kind, number);
+                self.events.push(Event::ToShard(ShardId(0), flush));
             }
             Action::Acknowledged => {}
             Action::MoveEnded(result) => {
@@ -209,15 +214,14 @@ impl Control {
     /// A shard has confirmed a barrier or a flush.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
     pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
-        let mut is_last = |at: usize| {
-            self.confirmed[at] = (self.confirmed[at] + 1) % shards;
-            self.confirmed[at] == 0
-        };
         match *result {
-            StepResult::Barrier(number) if is_last(0) => self.member().handle_barrier(number),
-            StepResult::Flushed(kind, number) if is_last(1 + kind as usize) => {
-                self.member().handle_flushed(kind, number);
+            StepResult::Barrier(number) => {
+                self.confirmed = (self.confirmed + 1) % shards;
+                if self.confirmed == 0 {
+                    self.member().handle_barrier(number);
+                }
             }
+            StepResult::Flushed(kind, number) => self.member().handle_flushed(kind, number),
             _ => {}
         }
     }

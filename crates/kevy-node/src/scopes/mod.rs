@@ -3,7 +3,7 @@
 //! ```text
 //! other members <-> Member (shard 0) --> view, to all shards --> commands are refused, replies wait
 //!                     |    ^      <----- feeds <--------------- writes of all shards
-//!       scopes.meta <-+    +------------ barriers and flushes of all shards
+//!       scopes.meta <-+    +------------ barriers of all shards
 //! ```
 //!
 //! Each member is also the primary of a stream of all that it has, for replicas outside the cluster.
@@ -42,8 +42,9 @@ const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting")
 pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) stores: &'a mut Stores,
-    pub(crate) log: &'a mut Log,
-    /// How many replicas outside the cluster count for `min_replicas_to_write` on this shard.
+    /// Set on shard 0.
+    pub(crate) log: Option<&'a mut Log>,
+    /// How many replicas outside the cluster count for `min_replicas_to_write`.
     pub(crate) outside_replicas: usize,
 }
 
@@ -260,13 +261,13 @@ impl Scoping {
 
     /// Goes on with scopes: once a turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
-        self.confirm_flushes(cx.log);
+        self.confirm_flushes(cx);
         if let Some(control) = &mut self.control {
             control.drive(cx);
         }
     }
 
-    /// A shard tells shard 0 something, or the other way round. For a flush, all commits to this shard's store are in its log.
+    /// A shard tells shard 0 something, or the other way round. For a flush, all commits are in the log.
     pub(crate) fn take_message(&mut self, cx: &mut Context<'_>, message: ScopeMessage) {
         match (message, &mut self.control) {
             (ScopeMessage::Started, _) => {
@@ -289,18 +290,21 @@ impl Scoping {
             (ScopeMessage::Mark(number), _) => {
                 self.tell_scopes(ScopeMessage::Stepped(StepResult::Barrier(number)));
             }
-            (ScopeMessage::Flush(kind, number), _) => {
+            (ScopeMessage::Flush(kind, number), _) if let Some(log) = &mut cx.log => {
                 if kind == Durability::Forced {
-                    cx.log.request_sync();
+                    log.request_sync();
                 }
-                self.flushing.push((cx.log.end(), kind, number));
-                self.confirm_flushes(cx.log);
+                self.flushing.push((log.end(), kind, number));
+                self.confirm_flushes(cx);
             }
             (retired, _) => debug_assert!(false, "no shard sends {retired:?}"),
         }
     }
 
-    fn confirm_flushes(&mut self, log: &Log) {
+    fn confirm_flushes(&mut self, cx: &Context<'_>) {
+        let Some(log) = &cx.log else {
+            return;
+        };
         let done = self.flushing.extract_if(.., |(end, kind, _)| match kind {
             Durability::Acknowledged => *end <= log.safe(),
             Durability::Synced | Durability::Forced => *end <= log.stable(),
@@ -318,7 +322,7 @@ impl Scoping {
         self.tell_scopes(ScopeMessage::Started);
     }
 
-    /// On shard 0: what a shard has loaded, before it says that it has started.
+    /// On shard 0: what the node has loaded, before this shard says that it has started.
     pub(crate) fn note_elected(&mut self, position: ShardPosition) {
         self.elected.push(position);
     }

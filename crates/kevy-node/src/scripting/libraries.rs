@@ -261,8 +261,13 @@ impl Scripts {
     /// These libraries take the place of those that there are: a replica's are its primary's.
     pub(crate) fn replace_libraries(&mut self, effects: &[RequestBuffer]) {
         self.sync_libraries();
+        let names = self
+            .libraries
+            .iter()
+            .map(|(name, _)| name.to_owned())
+            .collect();
         self.libraries.clear();
-        self.mirrors_libraries = false;
+        self.publish_libraries(names, None);
         for effect in effects {
             if !self.replay_libraries(effect.args()) {
                 tracing::error!(
@@ -276,8 +281,10 @@ impl Scripts {
     /// Carries out a change of the libraries that the log tells of; whether it is one and could be.
     pub(crate) fn replay_libraries(&mut self, effect: Args<'_>) -> bool {
         self.sync_libraries();
-        self.mirrors_libraries = false;
-        self.replay_on_libraries(effect)
+        let before = self.libraries.clone();
+        let is_replayed = self.replay_on_libraries(effect);
+        self.publish_libraries(differing_names(&before, &self.libraries), None);
+        is_replayed
     }
 
     fn replay_on_libraries(&mut self, effect: Args<'_>) -> bool {

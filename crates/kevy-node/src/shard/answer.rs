@@ -18,6 +18,9 @@ impl Shard {
     pub(super) fn answer(&mut self, caller: Caller, query: Query) {
         // The answer covers all that the asking client has written.
         self.scripts.sync_libraries();
+        if self.replication.is_some() && matches!(query, Query::Summary { .. }) {
+            self.log_all();
+        }
         self.own_store();
         if !matches!(query, Query::Summary { .. }) {
             self.stores.release();
@@ -65,6 +68,7 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
+            Query::Reload { .. } | Query::Save(..) if self.env.id() != ShardId(0) => Answer::Done,
             Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
             // Shard 0 decides; the others only answer that they were asked.
@@ -99,13 +103,9 @@ impl Shard {
 
     fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {
         if kind == SaveKind::Save && self.durability.saves_dumps() {
-            if self.env.id() == ShardId(0) {
-                self.request_job(KeepRequest::Save, caller);
-            } else if let Some(caller) = caller {
-                self.reply(caller, Answer::Done);
-            }
+            self.request_job(KeepRequest::Save, caller);
         } else if self
-            .with_log(|log, _, _, _| log.want_snapshot(kind, caller))
+            .with_log(|log, _, _| log.want_snapshot(kind, caller))
             .is_none()
             && let Some(caller) = caller
         {
@@ -114,7 +114,7 @@ impl Shard {
     }
 
     fn reload(&mut self, saves: bool, caller: Caller) {
-        match self.with_log(|log, _, _, _| log.want_reload(saves, caller)) {
+        match self.with_log(|log, _, _| log.want_reload(saves, caller)) {
             Some(()) => self.drive_reload(),
             None => self.reply(caller, Answer::Count(1)),
         }
@@ -168,9 +168,12 @@ impl Shard {
         // From the reply on nothing that anybody has seen may be lost.
         let is_stricter =
             !was_always && self.env.settings().persistence.appendfsync == AppendFsync::Always;
+        if is_stricter {
+            self.log_all();
+        }
         if !is_stricter
             || self
-                .with_log(|log, env, stores, _| log.tell_once_stable(env, stores, caller))
+                .with_own_log(|log, _, _| log.tell_once_stable(caller))
                 .is_none()
         {
             self.reply(caller, Answer::Done);

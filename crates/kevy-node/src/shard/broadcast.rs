@@ -11,10 +11,7 @@ const NOBODY: ConnectionId = ConnectionId(0);
 impl Shard {
     /// Right before replication takes the same messages.
     pub(super) fn send_publications_to_members(&mut self) {
-        let replication = self.replication.as_ref();
-        if !replication.is_some_and(|of| of.has_publications_to_send(&self.clients))
-            || self.clients.own_relayed().next().is_none()
-        {
+        if self.clients.own_relayed().next().is_none() {
             return;
         }
         let (members, mut has_dropped) = (self.other_servers(), false);

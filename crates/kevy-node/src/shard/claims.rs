@@ -2,9 +2,8 @@
 
 use super::Shard;
 use crate::exec::{Lent, Lock, Message};
-use crate::replication::Replication;
 use crate::store::{Access, Claim, Ticket, Waiting};
-use kevy_proto::ids::{ShardId, TransactionId};
+use kevy_proto::ids::TransactionId;
 
 impl Shard {
     /// Queues a claim on this shard's store.
@@ -14,20 +13,15 @@ impl Shard {
         }
     }
 
-    fn run_granted(&mut self, mut granted: Vec<Ticket>) {
-        while !granted.is_empty() {
-            for ticket in std::mem::take(&mut granted) {
-                if let Some(waiting) = self.stores.take_granted(ticket)
-                    && !self.grant(ticket, waiting)
-                {
-                    self.stores.end_claim(ticket, &mut granted);
-                }
+    fn run_granted(&mut self, granted: Vec<Ticket>) {
+        for ticket in granted {
+            if let Some(waiting) = self.stores.take_granted(ticket) {
+                self.grant(ticket, waiting);
             }
         }
     }
 
-    /// Returns whether the claim stays held.
-    fn grant(&mut self, ticket: Ticket, waiting: Waiting) -> bool {
+    fn grant(&mut self, ticket: Ticket, waiting: Waiting) {
         self.own_store();
         match waiting {
             Waiting::Holder(id, access) => {
@@ -36,15 +30,11 @@ impl Shard {
             }
             Waiting::Reload(id) => {
                 self.hold(id, ticket, Access::Exclusive);
-                self.with_log(|log, env, stores, _| log.begin_reload(env, stores));
+                self.latch_all();
+                self.log_all();
+                self.with_own_log(|log, _, _| log.begin_reload());
             }
-            Waiting::Snapshot => self.begin_snapshot(),
-            Waiting::FullSync => _ = self.with_replication(Replication::begin_full_sync),
-            Waiting::Apply => _ = self.with_replication(Replication::apply_granted),
-            Waiting::Install => _ = self.with_replication(Replication::install_granted),
-            Waiting::Quiesce => _ = self.with_replication(|replication, _| replication.quiesced()),
         }
-        matches!(waiting, Waiting::Holder(..) | Waiting::Reload(_))
     }
 
     fn hold(&mut self, id: TransactionId, ticket: Ticket, access: Access) {
@@ -69,12 +59,5 @@ impl Shard {
             Claim::Keys(_) => Access::Exclusive,
         };
         self.claim(Waiting::Holder(lock.transaction, access));
-    }
-
-    /// A shard holds a claim for this one.
-    pub(super) fn note_granted(&mut self, from: ShardId, id: TransactionId) {
-        if !self.take_grant(from, id) {
-            self.with_replication(|replication, cx| replication.release_granted(cx, id));
-        }
     }
 }

@@ -7,6 +7,7 @@ use crate::durability::is_of_inquiry;
 use crate::peers::{Opening, is_of_election, is_of_keep_alive};
 use crate::replication::Replication;
 use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
+use kevy_proto::ids::ShardId;
 
 /// From this size on output does not wait for the other connections of its turn.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
@@ -43,11 +44,15 @@ impl Owner {
 impl Shard {
     #[inline]
     pub(super) fn owner_of(&self, slot: Slot) -> Owner {
-        // Members and scopes begin after replication.
-        let Some(replication) = &self.replication else {
+        // Members begin after replication.
+        if self.replication.is_none() && self.scopes.is_none() {
             return Owner::Clients;
-        };
-        if replication.is_link(slot) {
+        }
+        if self
+            .replication
+            .as_deref()
+            .is_some_and(|of| of.is_link(slot))
+        {
             Owner::Replication
         } else if self.peers.is_member_link(slot) {
             Owner::Peers
@@ -112,6 +117,11 @@ impl Shard {
                 return self
                     .clients
                     .add_session(&mut self.env, &mut self.metrics, slot, peer);
+            }
+            Door::Replication if self.env.id() != ShardId(0) => {
+                // A host need not know that shard 0 has the stream.
+                self.env.sockets().pass_on(slot, ShardId(0), peer);
+                return self.env.sockets().close(slot);
             }
             // Another shard may have answered a client already, so the server counts as started.
             Door::Election | Door::Replication if self.durability.is_about_to_serve() => {
@@ -404,9 +414,9 @@ impl Shard {
         match self.owner_of(slot) {
             Owner::Clients => {}
             Owner::Replication => {
-                return self.with_replication(|replication, cx| {
-                    replication.link_wants_bytes(cx.log, slot)
-                }) == Some(true);
+                let is_congested = self.durability.is_log_congested();
+                return (self.replication.as_deref_mut())
+                    .is_some_and(|of| of.link_wants_bytes(slot, is_congested));
             }
             Owner::Peers | Owner::Scopes | Owner::Forwarding => return true,
         }

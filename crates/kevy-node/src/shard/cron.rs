@@ -14,7 +14,6 @@ impl Shard {
             if self.stores.redis_feed().is_open() {
                 self.stores.redis_feed().handle_time(&mut self.env);
             }
-            self.durability.sync_for_others(&self.env, &self.stores);
         }
         self.follow_finished_shards();
         self.durability.look_again();
@@ -25,9 +24,9 @@ impl Shard {
         for slot in self.clients.slow_clients(&self.env) {
             self.close_slow(slot);
         }
-        self.with_log(|log, env, _, _| {
-            log.settle_if_due(env);
+        self.with_own_log(|log, env, stores| {
             log.watch_disk(env);
+            log.settle(env, stores);
         });
         self.durability.pace_scrub(&self.env, self.cron_interval());
         self.release_spare_batch();
@@ -61,8 +60,12 @@ impl Shard {
         let (now, exceeds_maxmemory) = (self.env.now().monotonic, self.exceeds_maxmemory());
         self.metrics.stats().sample_excess(now, exceeds_maxmemory);
         self.metrics.stats().sample(self.env.now(), used_bytes);
-        self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
-        let ends = self.durability.log().map(|log| (log.stable(), log.end()));
+        self.durability.count_changes(self.stores.own());
+        self.durability.want_snapshot_if_due(&self.env);
+        let ends = self
+            .durability
+            .own_log()
+            .map(|log| (log.stable(), log.end()));
         let (stable, end) = ends.unwrap_or_default();
         self.metrics.stats().sample_log(now, stable, end);
         self.metrics.stats().mark_stale();
@@ -75,6 +78,10 @@ impl Shard {
         let keyspace = &self.own_store().keyspace;
         let has_databases = keyspace.database_after(0).is_some();
         let hidden = keyspace.database_after(count - 1);
+        let has_databases = self
+            .shared
+            .streams
+            .note_databases(self.env.id(), has_databases);
         if let Some(replication) = &mut self.replication {
             replication.set_has_databases(has_databases);
         }

@@ -134,7 +134,7 @@ impl Shard {
     /// A shard's part in a round. Once another node leads, paused writers get `-READONLY` and can go there.
     pub(super) fn prepare_shutdown(&mut self, id: TransactionId) {
         self.pause_for_shutdown(!self.is_replica());
-        self.own_store();
+        self.log_all();
         self.tell_election_position();
         let is_behind = !self.is_replica()
             && self

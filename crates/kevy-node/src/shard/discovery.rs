@@ -6,6 +6,7 @@ use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
 use kevy_proto::command::Kind;
+use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 
 impl Shard {
@@ -42,10 +43,10 @@ impl Shard {
         self.flush_mail();
         if change.is_deposition() {
             tracing::info!("Closing client connections, so that clients look for the new primary");
-            self.broadcast_control(ControlMessage::DisconnectClients);
+            self.send_control(ShardId(0), ControlMessage::NoteNewPrimary);
         } else if change.is_promotion() && self.env.elects() {
             tracing::info!("Closing client connections, so that clients see the new role");
-            self.broadcast_control(ControlMessage::DisconnectClients);
+            self.send_control(ShardId(0), ControlMessage::NoteNewPrimary);
         }
     }
 
@@ -65,16 +66,16 @@ impl Shard {
     }
 
     /// This member's role has changed.
-    pub(super) fn disconnect_clients(&mut self) {
+    pub(super) fn note_new_primary(&mut self) {
         if self.with_replication(|replication, _| replication.note_successor()) == Some(true) {
             self.review_hold();
         } else {
-            self.end_sessions();
+            self.broadcast_control(ControlMessage::DisconnectClients);
         }
     }
 
     /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
-    fn end_sessions(&mut self) {
+    pub(super) fn end_sessions(&mut self) {
         self.with_scopes(|scoping, _| scoping.note_disconnect());
         for slot in self.clients.slots() {
             let is_spared = |session: &Session| {

@@ -1,18 +1,20 @@
-//! Joins the log to the host's disk, to the store and to replication.
+//! Joins the log to the host's disk, to the stores and to replication.
 
 use super::Shard;
-use crate::durability::{Commit, Log};
+use crate::base::Mutation;
 use crate::election::ElectionState;
 use crate::replication::Replication;
 use crate::scopes::Scoping;
-use kevy_log::{DiskFault, DiskOperation, DiskResult, DiskTask, JournalNews};
-use kevy_proto::log::Requests;
-use kevy_proto::replication::Position;
+use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalNews};
+use kevy_proto::ids::ShardId;
+
+/// How often [`Shard::log_all`] runs the queued parts: for the epoch that is closing, for the open one, and for parts that came meanwhile.
+const PIN_ROUNDS: usize = 3;
 
 impl Shard {
     /// The next thing to be done with a file, if there is one now.
     pub fn poll_disk(&mut self) -> Option<DiskOperation> {
-        if let Some(operation) = self.durability.poll_read(&self.env, &self.stores) {
+        if let Some(operation) = self.durability.poll_read(&mut self.env, &self.stores) {
             return Some(operation);
         }
         let elector = self
@@ -58,171 +60,131 @@ impl Shard {
         self.handle_local();
     }
 
-    fn handle_read(&mut self, result: &DiskResult) {
-        self.own_store();
-        if self.durability.is_starting() {
-            self.durability.handle_loading(
-                &mut self.env,
-                &mut self.stores,
-                &mut self.scripts,
-                result,
-            );
-            self.dispatch_events();
-        } else {
-            self.with_log(|log, env, stores, _| log.handle_reload(env, stores, result));
-        }
-    }
-
+    /// The write or the sync may have been started by another shard.
     fn handle_journal(&mut self, task: DiskTask, result: DiskResult) {
-        self.durability.count_journal_end();
-        let Some(log) = self.durability.log_mut() else {
+        let (lease, was_congested) = (self.authority().lease, self.durability.is_log_congested());
+        self.stores.release();
+        let handled = self.with_log(|log, env, stores| {
+            let was_faulty = log.fault().is_some();
+            let news = log.handle_done(env, task, result);
+            let has_changed = was_faulty != log.fault().is_some();
+            // Shard 0 feeds the replicas, and has all else that waits for the disk.
+            if env.id() != ShardId(0)
+                && (has_changed || task != DiskTask::LogWrite || log.has_news_for_stream())
+            {
+                env.wake(ShardId(0));
+            }
+            log.note_leased(env, lease);
+            log.settle(env, stores);
+            (news, has_changed)
+        });
+        let Some((news, has_changed)) = handled else {
             return;
         };
-        let was_faulty = log.fault().is_some();
-        let news = log.handle_done(&self.env, task, result);
-        if was_faulty != log.fault().is_some() {
+        self.durability.attend_log();
+        if has_changed {
             self.publish_state();
         }
+        if was_congested && !self.durability.is_log_congested() {
+            self.env.other_shards().for_each(|id| self.env.wake(id));
+        }
         match news {
-            JournalNews::Nothing => {}
-            JournalNews::Synced => self.advance_stable(),
+            JournalNews::Nothing | JournalNews::Synced => {}
             JournalNews::Opened => self.durability.log_has_opened(&self.env),
             JournalNews::SnapshotAdopted => self.end_snapshot(None),
             JournalNews::SnapshotFailed(fault) => self.end_snapshot(Some(&fault)),
         }
         self.durability.go_on_opening(&self.env);
         self.dispatch_events();
-        self.drive_reload();
     }
 
-    /// All shards are loaded, and know it.
-    pub(super) fn begin_serving(&mut self) {
-        self.own_store();
-        self.stores.own().adopt_injection(&self.env);
-        let recovered = self.durability.finish_loading(&self.env, &self.stores);
-        self.start_replication(recovered);
-        self.with_log(|log, env, stores, _| log.want_snapshot_if_due(env, stores));
-        self.note_replicated();
-        for (slot, peer) in std::mem::take(&mut self.lifecycle.early_peers) {
-            self.handle_connected(slot, peer);
-            self.env.sockets().read_again(slot);
+    /// Logs the commits of all stores, and lets the replies go that need not wait any longer. No latch is held.
+    ///
+    /// A shard does this after it has committed, and while its replies wait. So the log needs no particular shard to go on.
+    pub(super) fn advance_log(&mut self) {
+        let is_first = self.env.id() == ShardId(0);
+        let must_look = self.stores.owes_collection() || self.durability.is_gate_due();
+        if !(must_look || (is_first && self.replication.is_some())) {
+            return;
         }
-        for message in self.lifecycle.early.drain(..).rev() {
-            self.lifecycle.deferred.push_front(message);
+        if self.env.is_mutant(Mutation::EarlyEpoch) {
+            self.read_epoch_early();
         }
-        self.review_hold();
-        self.unpause();
-    }
-
-    /// Logs what units have committed to this shard's store. Once a turn.
-    pub(super) fn collect_log(&mut self) {
-        if self
-            .durability
-            .log()
-            .is_some_and(|log| log.is_collection_due(&self.stores))
-        {
-            self.latch_alone(self.env.id());
-            if let Some(log) = self.durability.log_mut() {
-                log.collect_latched(&self.env, &mut self.stores, self.env.id());
-            }
-            self.stream_log();
-        }
-    }
-
-    /// Logs what the shard itself has done to its store, as its part of `commit`.
-    pub(super) fn log_commit(&mut self, commit: &Commit, effects: &Requests<'_>) {
-        self.own_store();
-        if let Some(log) = self.durability.log_mut() {
-            log.log_commit(&self.env, &mut self.stores, commit, effects);
-        }
-        self.stream_log();
-    }
-
-    pub(super) fn advance_stable(&mut self) {
-        self.with_log(|log, env, stores, _| log.advance_stable(env, stores));
-    }
-
-    /// Moves the store's watermark as far as the log and the replicas allow.
-    pub(super) fn advance_watermark(&mut self) {
-        let is_stalled = self.with_log(|log, env, stores, _| {
-            log.settle_commits(env, stores, env.id());
-            log.is_stalled(stores)
+        self.stores.begin_collection();
+        let lease = self.authority().lease;
+        self.with_log(|log, env, stores| {
+            log.collect(env, stores);
+            log.note_leased(env, lease);
+            log.settle(env, stores);
         });
-        if is_stalled == Some(true) {
-            self.own_store();
-            self.with_log(|log, env, stores, _| {
-                log.tell_unstable_keys(stores);
-                log.abandon_unwritten(env, stores);
-            });
+        self.durability.attend_log();
+    }
+
+    /// The mutant's next units commit in the epoch that is open now, before they have their latches.
+    fn read_epoch_early(&mut self) {
+        if let Some(epoch) = self.exec.early_epoch.take() {
+            self.stores.unpin(epoch);
+        } else if self.env.id() != ShardId(0) && self.stores.owes_collection() {
+            self.with_log(|log, env, stores| log.collect(env, stores));
+            self.exec.early_epoch = Some(self.stores.lanes().pin(1));
         }
+    }
+
+    /// On shard 0: logs every commit so far, and puts it into the stream. Latches may be released.
+    pub(crate) fn log_all(&mut self) {
+        let epoch = self.stores.lanes().open();
+        for _ in 0..PIN_ROUNDS {
+            let is_logged = self.with_own_log(|log, env, stores| {
+                log.collect(env, stores) || log.has_logged(stores, epoch)
+            });
+            if is_logged != Some(false) {
+                break;
+            }
+            // Queued parts have pinned an epoch, and whoever latches their store runs them.
+            for id in self.env.all_shards() {
+                self.latch_alone(id);
+            }
+            self.stores.release();
+        }
+        self.with_replication(|_, _| {});
     }
 
     /// Looks how far replicas are: what waited for them goes on. Once a turn.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
-        let (Some(replication), Some(log)) = (&self.replication, self.durability.log_mut()) else {
+        let Some(is_primary) = self.replication.as_deref().map(|of| !of.is_replica()) else {
             return;
         };
-        let is_primary = !replication.is_replica();
         let is_wanted = is_primary
             && (self.env.settings().replication.min_replicas_to_write > 0
                 || self.env.elects()
                 || self.env.has_scopes());
-        if is_wanted != log.awaits_replicas() {
+        if is_wanted != self.durability.awaits_replicas() {
             if !is_primary {
                 // What has not got there is the next primary's to decide.
                 self.give_up_on_replicas();
             }
-            self.with_log(|log, _, _, _| log.set_awaits_replicas(is_wanted));
-        } else if log.note_replicated(
-            &self.env,
-            (lease, self.stores.feeds().map(|of| &**of)),
-            |replicas, durably| replication.acknowledged_offset(replicas, durably),
-        ) {
-            self.own_store();
-            self.with_log(|log, env, stores, _| log.abandon_unreplicated(env, stores));
-            self.note_replicated();
+            self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));
+        } else if is_wanted {
+            self.with_replication(|replication, cx| {
+                let feeds = cx.stores.feeds().map(|of| &**of);
+                let acknowledged =
+                    |replicas, durably| replication.acknowledged_offset(replicas, durably);
+                if cx.log.note_replicated(cx.env, (lease, feeds), acknowledged) {
+                    cx.log.abandon_unreplicated(cx.env, cx.stores);
+                    cx.log.note_replicated(cx.env, (lease, feeds), acknowledged);
+                }
+            });
         }
     }
 
     /// This node has lost its right to write: nothing waits for replicas any more.
     pub(super) fn give_up_on_replicas(&mut self) {
-        self.own_store();
-        self.with_log(|log, env, stores, _| log.give_up_on_replicas(env, stores));
-        self.advance_watermark();
-    }
-
-    fn replication_uses_snapshot(&self) -> bool {
-        self.replication
-            .as_deref()
-            .is_some_and(Replication::uses_snapshot)
-    }
-
-    pub(super) fn drive_reload(&mut self) {
-        if self.durability.log().is_some_and(Log::is_reloading) {
-            self.own_store();
-            let is_in_use = self.replication_uses_snapshot();
-            self.with_log(|log, env, stores, _| log.drive_reload(env, stores, is_in_use));
-        }
-    }
-
-    /// Goes on with reloads and snapshots. Once a turn.
-    pub(super) fn drive_snapshots(&mut self) {
-        self.drive_reload();
-        let is_in_use = self.replication_uses_snapshot();
-        let Some(Some(mut walk)) =
-            self.with_log(|log, env, _, _| log.drive_snapshot(env, is_in_use))
-        else {
-            return;
-        };
-        loop {
-            self.own_store();
-            if self.with_log(|log, env, stores, _| log.write_entries(env, stores, &mut walk))
-                != Some(true)
-            {
-                return;
-            }
-        }
+        self.log_all();
+        self.with_own_log(|log, env, stores| {
+            log.give_up_on_replicas(env, stores);
+            log.settle(env, stores);
+        });
     }
 
     /// Goes on with backups, and with what shard 0 does with the data directory. Once a turn.
@@ -249,25 +211,5 @@ impl Shard {
         {
             self.close(slot);
         }
-    }
-
-    pub(super) fn begin_snapshot(&mut self) {
-        let is_in_use =
-            self.replication_uses_snapshot() || self.own_store().keyspace.stagings_delay_snapshot();
-        let position = self
-            .replication
-            .as_ref()
-            .map(|replication| replication.position().unwrap_or_else(Position::doubtful));
-        self.with_log(|log, env, stores, scripts| {
-            log.begin_snapshot_now(env, stores, scripts, is_in_use, position.as_ref());
-        });
-    }
-
-    fn end_snapshot(&mut self, fault: Option<&DiskFault>) {
-        self.own_store();
-        self.with_log(|log, env, stores, _| log.end_snapshot(env, stores, fault));
-        self.with_replication(|replication, cx| {
-            replication.install_written(cx.env, fault.is_none());
-        });
     }
 }

@@ -11,10 +11,6 @@ impl Shard {
         match control.0 {
             ControlMessage::Ask(id, request) => {
                 let answer = match request {
-                    ControlRequest::BeginStream => {
-                        self.ensure_replication();
-                        Answer::Done
-                    }
                     _ if self.env.id() != ShardId(0) => Answer::Done,
                     ControlRequest::AdmitReplica => self.admit_replica(),
                     ControlRequest::Shutdown => return self.depart(Some((from, id))),
@@ -37,15 +33,23 @@ impl Shard {
             ControlMessage::ShutdownAborted => self.pause_for_shutdown(false),
             ControlMessage::HoldWrites => self.hold_writes(),
             ControlMessage::WritesHeld => {
-                self.with_replication(|replication, cx| replication.count_held(cx.env));
+                self.with_replication(|replication, _| replication.count_held());
             }
-            ControlMessage::DisconnectClients => self.disconnect_clients(),
+            ControlMessage::Hold(is_on) => self.pause_for_failover(is_on),
+            ControlMessage::ReleaseClients => self.release_clients(),
+            ControlMessage::NoteNewPrimary => self.note_new_primary(),
+            ControlMessage::DisconnectClients => self.end_sessions(),
+            ControlMessage::StateChanged => self.publish_state(),
+            ControlMessage::Demoted => self
+                .clients
+                .unblock_writers(&mut self.env, &mut self.metrics),
             ControlMessage::LibrariesChanged => self.send_libraries_to_members(),
             ControlMessage::Barrier => self.take_barrier(from),
             ControlMessage::BarrierPassed => self.count_barrier_passed(),
             ControlMessage::Redis(step) => {
-                self.own_store();
+                self.log_all();
                 self.with_replication(|replication, cx| replication.take_redis_step(cx, step));
+                self.with_replication(Replication::advance_node);
             }
             ControlMessage::CutLinks(side) => {
                 if side == Side::Replicas {
@@ -63,13 +67,6 @@ impl Shard {
         } else {
             self.told(id, from, answer);
         }
-    }
-
-    fn tell_offset(&mut self, to: ShardId, number: u64) {
-        self.own_store();
-        let replication = self.replication.as_deref();
-        let offset = replication.map_or(0, Replication::last_offset);
-        self.send(to, Message::SoFar(number, offset));
     }
 
     /// Another shard said something beside a slow script. Replies are passed on; all else waits.
@@ -127,14 +124,10 @@ impl Shard {
             Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
             Message::Wake => {}
             Message::Lock(lock) => self.take_lock(&lock),
-            Message::Granted(id, _) => self.note_granted(from, id),
+            Message::Granted(id, _) => _ = self.take_grant(from, id),
             Message::Release(id) => self.release_claim(id),
-            Message::Surveyed(survey) => {
-                self.durability.take_survey(&self.env, from, *survey);
-                self.dispatch_events();
-            }
             Message::Opened => {
-                self.durability.count_opened(&self.env, from);
+                self.durability.note_opened(&self.env);
                 self.dispatch_events();
             }
             Message::Ready => {
@@ -161,16 +154,10 @@ impl Shard {
                 self.own_store().tracking.remove_listener(connection);
             }
             Message::MonitorLeft => self.clients.discount_monitor(from),
-            Message::ToNode(message) => self.take_node_message(from, &message),
+            Message::ToNode(message) => self.take_node_message(&message),
             Message::FromNode(message) => self.take_shard_message(*message),
             Message::Scope(message) => self.take_scope_message(*message),
             Message::StopAsking(id) => self.end_waits(Some((from, id))),
-            Message::HowFar(whose, number) => self.tell_offset(whose, number),
-            Message::SoFar(number, offset) => {
-                self.with_replication(|replication, _| {
-                    replication.take_so_far(from, number, offset);
-                });
-            }
             Message::Control(control) => self.take_control(from, &control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),

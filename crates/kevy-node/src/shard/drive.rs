@@ -10,14 +10,16 @@ use super::host::{Event, Host, Patience, Received, Sent};
 use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
-use crate::exec::BATCH_KEYS;
-use kevy_log::DiskOperation;
+use crate::exec::{BATCH_KEYS, Shared};
+use kevy_log::{DiskOperation, DiskTask};
 use kevy_proto::time::Instant;
 use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 /// Size of the buffer that bytes are read into, one per shard. A request that arrives whole is executed from there.
 pub const READ_BUFFER_BYTES: usize = 256 * 1024;
@@ -57,6 +59,7 @@ pub async fn drive<H: Host + 'static>(
     shard.env.inject(host.borrow_mut().injection());
     driver.balance(&mut shard, &host);
     let mut on_open = Some(on_open);
+    let _ending = (shard.id().index() == 0).then(|| Ending(Arc::clone(&shard.shared)));
     while !shard.has_finished() {
         let patience = Patience {
             none: driver.has_work_left,
@@ -66,18 +69,10 @@ pub async fn drive<H: Host + 'static>(
         if !patience.none && !patience.expects_messages && shard.durability.awaits_sync() {
             host.borrow_mut().await_sync();
         }
-        let is_lent = !patience.none && shard.durability.lend_log(&shard.env, patience.deadline);
         host.borrow_mut().wait(patience, &mut driver.events).await?;
-        if is_lent && let Some(operation) = shard.durability.reclaim_log(&shard.env) {
-            driver.operations += 1;
-            start_operation(&shard, &host, operation);
-        }
         driver.turn(&mut shard, &host);
         driver.balance(&mut shard, &host);
         driver.release_buffer_if_due(&shard);
-        while let Some(request) = shard.durability.poll_proxy_sync() {
-            host.borrow_mut().sync_for(request);
-        }
         if let Some(operation) = shard.durability.poll_scrub() {
             driver.operations += 1;
             host.borrow_mut().start_uncached(operation);
@@ -106,6 +101,15 @@ pub async fn drive<H: Host + 'static>(
     };
     driver.await_operations(&mut *host.borrow_mut()).await?;
     Err(io::Error::other(restart.clone()))
+}
+
+/// Tells the other shards that shard 0 has ended, for whatever reason. They stay until then, because it ends the log.
+struct Ending(Arc<Shared>);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.has_lost_shard.store(true, SeqCst);
+    }
 }
 
 /// What the loop keeps between turns.
@@ -234,7 +238,7 @@ impl Driver {
         }
     }
 
-    /// Starts what is to be done with files. Other shards are woken first: they write their logs meanwhile. Handles the
+    /// Starts what is to be done with files. Other shards are woken first: they run their parts meanwhile. Handles the
     /// pending events that `is_due` picks.
     fn write_log<H: Host>(
         &mut self,
@@ -251,10 +255,6 @@ impl Driver {
             self.handle(shard, host, event);
         }
         if has_ended {
-            shard.advance_stable();
-        }
-        let has_borrowed = !shard.stores.due_logs().is_empty() && write_lent_logs(shard, host);
-        if has_ended || has_borrowed {
             shard.replicate();
             self.start_operations(shard, host);
         }
@@ -273,7 +273,7 @@ impl Driver {
         }
     }
 
-    /// Writes the logs between two reads, so that large commits are copied within the processor's cache, and no buffer grows.
+    /// Writes the log between two reads, so that large commits are copied within the processor's cache, and no buffer grows.
     fn write_log_early<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         shard.replicate();
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
@@ -281,7 +281,7 @@ impl Driver {
 
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         while let Some(operation) = shard.poll_disk() {
-            self.operations += 1;
+            self.operations += usize::from(ends_here(operation.task));
             start_operation(shard, host, operation);
         }
     }
@@ -293,7 +293,7 @@ impl Driver {
             self.operations -= self
                 .events
                 .drain(..)
-                .filter(|event| matches!(event, Event::Disk { .. }))
+                .filter(|event| matches!(event, Event::Disk { task, .. } if ends_here(*task)))
                 .count();
             if self.operations == 0 {
                 return Ok(());
@@ -328,7 +328,7 @@ impl Driver {
             }
             Event::ShutdownRequested => shard.request_shutdown(),
             Event::Disk { task, result } => {
-                self.operations -= 1;
+                self.operations -= usize::from(ends_here(task));
                 shard.handle_disk(task, result);
             }
         }
@@ -372,16 +372,9 @@ impl Driver {
     }
 }
 
-fn write_lent_logs<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
-    let id = shard.id().index();
-    shard.env.keep_alives().note_disk_call(id, true);
-    let has_written = (shard.durability).write_lent_logs(
-        &mut shard.env,
-        &mut shard.stores,
-        |owner, operation| host.borrow_mut().write_for(owner, operation),
-    );
-    shard.env.keep_alives().note_disk_call(id, false);
-    has_written
+/// Whether the end of an operation comes to the shard that has started it. That of a sync of the log may come to any.
+fn ends_here(task: DiskTask) -> bool {
+    task != DiskTask::LogSync
 }
 
 /// A host may write at once, and so block on a hung disk.

@@ -3,69 +3,81 @@
 use super::Shard;
 use crate::base::Env;
 use crate::clients::PauseMode;
-use crate::durability::{Commit, Log, SaveKind};
+use crate::durability::Log;
 use crate::election::{ElectionState, Elector};
 use crate::exec::{ControlMessage, Message};
 use crate::replication::{Context, Replication};
 use crate::scopes::{Control, Scoping};
-use crate::scripting::Scripts;
-use crate::store::{Access, Stores};
+use crate::store::Stores;
 use crate::{election, scopes};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::Requests;
-use kevy_proto::replication::Position;
 use std::time::Duration;
 
 /// How long requests are held at most until all shards know that all can serve: messages take no time to speak of.
 const HOLD_MAX: Duration = Duration::from_mins(1);
 
 impl Shard {
-    /// Calls the log, if it is open.
+    /// Calls the log under its lock, if it is open.
+    #[inline]
     pub(super) fn with_log<R>(
         &mut self,
-        call: impl FnOnce(&mut Log, &mut Env, &mut Stores, &mut Scripts) -> R,
+        call: impl FnOnce(&mut Log, &mut Env, &mut Stores) -> R,
     ) -> Option<R> {
-        let result = call(
-            self.durability.log_mut()?,
-            &mut self.env,
-            &mut self.stores,
-            &mut self.scripts,
-        );
+        let mut log = self.durability.log()?;
+        let result = call(&mut log, &mut self.env, &mut self.stores);
+        let events = log.take_events();
+        drop(log);
+        self.durability.add_events(events);
         self.dispatch_events();
         Some(result)
     }
 
-    pub(super) fn replication_context(
+    /// The same on shard 0 alone.
+    pub(super) fn with_own_log<R>(
         &mut self,
-    ) -> Option<(&mut Option<Box<Replication>>, Context<'_>)> {
+        call: impl FnOnce(&mut Log, &mut Env, &mut Stores) -> R,
+    ) -> Option<R> {
+        (self.env.id() == ShardId(0)).then(|| self.with_log(call))?
+    }
+
+    /// On shard 0: calls replication, or what will begin it, under the log's lock.
+    pub(super) fn with_stream<R>(
+        &mut self,
+        call: impl FnOnce(&mut Option<Box<Replication>>, &mut Context<'_>) -> Option<R>,
+    ) -> Option<R> {
         let catch_up = self
             .elector()
             .map(Elector::catch_up_progress)
             .unwrap_or_default();
-        let cx = Context {
+        let mut log = self.durability.own_log()?;
+        if let Some(replication) = &mut self.replication {
+            replication.stream_appended(&mut log);
+        }
+        let mut cx = Context {
             env: &mut self.env,
             metrics: &mut self.metrics,
             stores: &mut self.stores,
             scripts: &mut self.scripts,
             clients: &mut self.clients,
-            log: self.durability.log_mut()?,
+            log: &mut log,
             catch_up,
         };
-        Some((&mut self.replication, cx))
+        let result = call(&mut self.replication, &mut cx);
+        drop(log);
+        self.dispatch_events();
+        result
     }
 
-    /// Calls replication, if this shard takes part in it.
+    /// Calls replication, on shard 0 of a node that takes part in it.
     pub(super) fn with_replication<R>(
         &mut self,
         call: impl FnOnce(&mut Replication, &mut Context<'_>) -> R,
     ) -> Option<R> {
-        let (replication, mut cx) = self.replication_context()?;
-        let result = call(replication.as_mut()?, &mut cx);
-        self.dispatch_events();
-        Some(result)
+        self.replication.as_ref()?;
+        self.with_stream(|replication, cx| Some(call(replication.as_mut()?, cx)))
     }
 
-    /// Calls this shard's part in elections, once it is loaded.
+    /// Calls the part in elections, on shard 0 and once the data is loaded.
     pub(super) fn with_election<R>(
         &mut self,
         call: impl FnOnce(&mut ElectionState, &mut election::Context<'_>) -> R,
@@ -97,13 +109,19 @@ impl Shard {
         &mut self,
         call: impl FnOnce(&mut Scoping, &mut scopes::Context<'_>) -> R,
     ) -> Option<R> {
+        if self.scopes.is_none() || self.durability.is_starting() {
+            return None;
+        }
+        let outside_replicas = self.good_replicas();
+        let mut log = self.durability.own_log();
         let mut cx = scopes::Context {
-            outside_replicas: self.good_replicas(),
+            outside_replicas,
             env: &mut self.env,
             stores: &mut self.stores,
-            log: self.durability.log_mut()?,
+            log: log.as_deref_mut(),
         };
         let result = call(self.scopes.as_mut()?, &mut cx);
+        drop(log);
         self.dispatch_events();
         Some(result)
     }
@@ -157,9 +175,6 @@ impl Shard {
     fn take_log_event(&mut self, event: crate::durability::Event) {
         use crate::durability::Event;
         match event {
-            Event::Surveyed(survey) => {
-                self.tell_others(|| Message::Surveyed(survey.clone()));
-            }
             Event::Opened => self.tell_others(|| Message::Opened),
             Event::Ready => {
                 self.tell_others(|| Message::Ready);
@@ -180,60 +195,54 @@ impl Shard {
 
     fn take_replication_event(&mut self, event: crate::replication::Event) {
         use crate::replication::Event;
-        let own = self.env.id();
         match event {
             Event::ToNode(message) => self.send(ShardId(0), Message::ToNode(Box::new(message))),
-            Event::ToShard(to, message) => self.send(to, Message::FromNode(Box::new(message))),
+            Event::Step(message) => self.send(ShardId(0), Message::FromNode(Box::new(message))),
             Event::ToAllShards(message) => {
                 self.broadcast(|| Message::FromNode(Box::new(message.clone())));
             }
             Event::HoldWrites => self.broadcast_control(ControlMessage::HoldWrites),
-            Event::AskForOffsets(number) => self.tell_others(|| Message::HowFar(own, number)),
-            Event::AskAllForOffsets(number) => self.broadcast(|| Message::HowFar(own, number)),
             Event::Reply(caller, reply) => self.reply(caller, reply),
-            Event::Claim(waiting) => self.claim(waiting),
-            Event::ReleaseClaim(id) => self.release_claim(id),
-            Event::AskForClaim(shard, id) => self.ask_for_claim(shard, id, Access::Exclusive),
-            Event::AskToRelease(shard, id) => self.send(shard, Message::Release(id)),
-            Event::AdmissionChanged => self.publish_state(),
-            Event::SaveInstalled => {
-                self.own_store();
-                // Its position is known only together with those of the other shards: when the state is shown.
-                let position = Position::doubtful();
-                self.with_log(|log, env, stores, scripts| {
-                    log.begin_saving(env, stores, scripts, SaveKind::Rewrite, Some(&position));
-                });
+            Event::AdmissionChanged => {
+                self.replication.iter().for_each(|of| of.publish_upstream());
+                self.publish_state();
             }
-            Event::Promoted(opening) => {
+            Event::Quiesce => {
+                self.latch_all();
+                self.log_all();
+                self.with_replication(|replication, _| replication.quiesced());
+            }
+            Event::Promoted => {
                 // Not only at the end of this turn: a write may be the next message.
                 self.note_replicated();
-                if let Some(opening) = opening {
-                    self.open_epoch(&opening);
+                if self.env.elects() {
+                    self.open_epoch();
                 }
             }
-            Event::Demoted => self
-                .clients
-                .unblock_writers(&mut self.env, &mut self.metrics),
-            Event::AdoptShards(shards) => self.adopt_shards(shards),
-            Event::Redis(step) => self.broadcast_control(ControlMessage::Redis(step)),
+            Event::Demoted => self.broadcast_control(ControlMessage::Demoted),
+            Event::Redis(step) => self.send_control(ShardId(0), ControlMessage::Redis(step)),
             Event::Election(notice) => {
                 self.with_election(|election, cx| election.take_notice(cx, notice));
             }
         }
     }
 
-    /// Writes the first entry of an epoch, which changes nothing. By it all shards of a replica enter the epoch at once; and replies
-    /// wait for it as for any write, so nobody reads what was inherited before enough replicas have it (decision 0017).
-    fn open_epoch(&mut self, opening: &Commit) {
-        self.own_store();
-        self.with_log(|log, _, _, _| log.note_all_keys());
-        self.log_commit(opening, &Requests::none());
+    /// Writes the first entry of an epoch, which changes nothing. Replies wait for it as for any write, so nobody reads what was
+    /// inherited before enough replicas have it (decision 0017).
+    fn open_epoch(&mut self) {
+        self.latch_all();
+        if let Some(epoch) = self.with_log(|log, env, stores| log.log_opening(env, stores)) {
+            self.env
+                .all_shards()
+                .for_each(|id| self.stores.get(id).log.show(epoch));
+        }
+        self.stores.release();
+        self.log_all();
         self.tell_election_position();
     }
 
     pub(super) fn take_election_event(&mut self, event: election::Event) {
         match event {
-            election::Event::AdoptShards(shards) => self.adopt_shards(shards),
             election::Event::ExtendTable => self.extend_table(),
             election::Event::RollBack => {
                 if self.restart(self.env.settings().clone()) {

@@ -222,7 +222,8 @@ pub trait Mesh {
 /// The files of the data directory while the shard is at work: operations run beside its turns.
 pub trait Storage {
     /// Begins `operation`; its end comes as [`Event::Disk`]. Operations on one file may overlap only in that a sync covers
-    /// the writes that had ended before it began.
+    /// the writes that had ended before it began. Any shard writes and syncs the log, one write and one sync at a time. The end of
+    /// such a sync may be reported to any shard, so that one in a slow command does not hold it back.
     fn start(&mut self, operation: DiskOperation);
 
     /// As [`Storage::start`], for the scrub. A read should bypass the page cache; its offset and length are multiples of 4 KiB.
@@ -247,10 +248,12 @@ pub trait Storage {
         u64::MAX
     }
 
-    /// Begins a sync of any shard's log that goes on while its owner is busy. If it fails, so must the owner's next sync.
+    /// Unused: no shard calls this.
+    #[doc(hidden)]
     fn sync_for(&mut self, _request: ProxySync) {}
 
-    /// Does a write to the log of another, idle shard at once. If this returns false, that shard starts the operation itself.
+    /// Unused: no shard calls this.
+    #[doc(hidden)]
     fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
         false
     }

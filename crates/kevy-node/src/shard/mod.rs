@@ -19,14 +19,17 @@ mod disk;
 mod dispatch;
 pub mod drive;
 mod events;
+mod following;
 pub mod healing;
 pub mod host;
 mod keeper;
+mod loading;
 mod memory;
 mod moving;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
+mod snapshots;
 pub mod switching;
 mod waiting;
 
@@ -69,7 +72,7 @@ pub struct Shard {
     pub(crate) scripts: Scripts,
     pub(crate) clients: Clients,
     pub(crate) durability: Durability,
-    /// Set once the log is open, unless the node stands alone.
+    /// Set on shard 0 once the log is open, unless the node stands alone.
     pub(crate) replication: Option<Box<Replication>>,
     pub(crate) peers: Peers,
     /// Set if this node takes part in elections.
@@ -93,11 +96,15 @@ struct Lifecycle {
     early: Vec<(ShardId, Message)>,
     /// Connections of replicas and members that wait until this shard serves.
     early_peers: Vec<(host::Slot, host::Peer)>,
-    /// Clients that wait for this shard's log or replicas.
+    /// On shard 0: clients that wait for the log or for replicas.
     waits: crate::replication::Waits,
     /// On shard 0 of a member.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
     next_cron: Instant,
+    /// On shard 0: when it tries again to latch all stores for a snapshot.
+    snapshot_at: Option<Instant>,
+    /// On shard 0: all shards were told to let writes wait for a change of primary.
+    is_holding: bool,
     /// A database has keys that clients cannot select, and the log has said so.
     has_hidden_database: bool,
     memory: memory::Memory,
@@ -196,6 +203,8 @@ impl Shard {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
             self.begin_turn_for_member();
+        }
+        if self.role().streams() {
             let id = self.env.id().index();
             self.env.keep_alives().note_turn(id, now.monotonic);
         }
@@ -212,7 +221,7 @@ impl Shard {
         }
         self.retry_stalled();
         self.drive_renames();
-        if self.durability.log().is_some() {
+        if self.stores.has_joined() {
             self.drive_snapshots();
         }
         self.drive_dumps();
@@ -227,44 +236,50 @@ impl Shard {
 
     /// Goes on with the log, replication and the replies that wait for them: once a turn, when all that came was handed in.
     pub fn replicate(&mut self) {
-        if !self.stores.has_joined() || self.durability.is_starting() {
+        if !self.stores.has_joined() {
             return;
         }
         self.handle_local();
-        if self.has_own_parts() {
-            self.latch_alone(self.env.id());
-            self.handle_local();
+        self.run_own_parts();
+        if self.durability.is_starting() {
+            return;
         }
         self.publish_counters();
         if self.durability.has_redis_replicas() {
             self.drive_redis_replicas();
         }
         if !self.durability.has_log() {
+            self.stores.begin_collection();
             self.review_waits();
-            // A cut that was owed when the log ended.
+            // A cut may have been owed when the log ended.
             return self.take_due_redis_cut();
         }
         self.stores.refresh_admission();
-        self.advance_stable();
-        self.collect_log();
+        self.stores.release();
+        self.advance_log();
         if self.replication.is_some() {
-            if self.take_due_cut() {
-                self.collect_log();
-            }
             self.drive_roles();
         } else {
             self.review_waits();
         }
         self.take_due_redis_cut();
         self.publish_admission();
-        self.advance_watermark();
         self.stores.release();
-        self.durability
-            .wake_log_owners(&mut self.env, &mut self.stores);
+        if self.stores.owes_collection() || self.replication.is_some() {
+            self.advance_log();
+        }
         self.collect_messages();
         self.open_gate();
         if self.durability.is_closing() {
             self.advance_closing();
+        }
+    }
+
+    #[inline]
+    fn run_own_parts(&mut self) {
+        if self.has_own_parts() {
+            self.latch_alone(self.env.id());
+            self.handle_local();
         }
     }
 
@@ -286,9 +301,7 @@ impl Shard {
         stats.longest_turn = stats.longest_turn.max(took);
         stats.busy += took;
         stats.turns += 1;
-        if let Some(log) = self.durability.log_mut() {
-            log.note_turn(took);
-        }
+        self.durability.note_turn(took);
         if cfg!(any(debug_assertions, feature = "mutations")) {
             self.check();
         }
@@ -308,7 +321,6 @@ impl Shard {
 
     /// When [`Shard::handle_time`] is due at the latest.
     pub fn deadline(&self) -> Instant {
-        let log = self.durability.log();
         if self.has_yielded()
             || self.has_due_batches()
             || self.has_own_parts()
@@ -316,20 +328,21 @@ impl Shard {
             || self.forwarding().is_some_and(Forwarding::has_replies)
             || (self.stores.has_joined() && !self.lifecycle.deferred.is_empty())
             || self.has_expiry_backlog()
-            || !self.stores.due_logs().is_empty()
             || self.env.has_wakes()
             || self.clients.has_events()
             || self.clients.has_arrivals()
             || self.clients.holds_up_senders(&self.stores)
             || !self.outbox.receivers().is_empty()
-            || log.is_some_and(|log| log.is_collection_due(&self.stores))
+            || (self.stores.owes_collection() && !self.durability.is_starting())
         {
             return self.env.now().monotonic;
         }
         let others = [
             self.clients.pause_deadline(),
             self.clients.blocking_deadline(),
-            log.and_then(|log| log.disk_deadline(&self.env)),
+            self.durability.log_deadline(),
+            self.durability.walk_deadline(),
+            self.lifecycle.snapshot_at,
             self.roles_deadline(),
             self.lifecycle.waits.deadline(),
             self.renames_deadline(),

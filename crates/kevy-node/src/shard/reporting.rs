@@ -3,7 +3,6 @@
 
 use super::Shard;
 use crate::metrics::Histogram;
-use crate::replication::Standing;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::fmt::Debug;
@@ -99,9 +98,11 @@ impl Shard {
             let primary = view.primary();
             primary.map(|member| (member.id, member.id == view.own().id))
         });
-        let has_synced = match self.standing() {
-            Standing::Alone | Standing::Primary => true,
-            Standing::Replica { link, .. } => link.up && !link.syncing,
+        let role = self.role();
+        let has_synced = if role.streams() {
+            !(role.is_link_down() || role.is_hidden())
+        } else {
+            !self.env.starts_as_replica()
         };
         // A rolling restart has to go on before there is a primary again.
         let is_editing = view.as_ref().is_some_and(|view| view.is_editing());
@@ -120,12 +121,6 @@ impl Shard {
             not_ready: not_ready.or_else(|| (!*has_joined).then(|| "waiting for a primary".into())),
             not_primary,
         }
-    }
-
-    fn standing(&self) -> Standing {
-        let replication = self.replication.as_ref();
-        let report = replication.map(|replication| replication.report(&self.env, Vec::new()));
-        report.map_or(Standing::Alone, |report| report.standing)
     }
 
     fn durations(&self) -> Vec<Durations> {

@@ -6,7 +6,9 @@ use crate::durability::Authority;
 use crate::election::ElectionState;
 use crate::exec::{Answer, ControlMessage};
 use crate::group::NOT_PRIMARY;
-use crate::replication::{ELECTED, LOADING, NodeMessage, Replication, RoleWish, ShardMessage};
+use crate::replication::{
+    Context, ELECTED, LOADING, NodeMessage, Replication, RoleWish, ShardMessage, SharedStreams,
+};
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
@@ -16,16 +18,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Shard {
-    /// Begins as the settings say. The store is latched.
+    /// Begins as the settings say.
     pub(super) fn start_replication(&mut self, recovered: Option<Position>) {
         let is_lost = recovered
             .as_ref()
             .is_some_and(|position| position.is_doubtful() && position.history.is_unknown());
-        let streams = Arc::clone(&self.shared.streams);
-        if let Some((replication, mut cx)) = self.replication_context() {
-            *replication = Replication::start(&mut cx, streams, recovered).map(Box::new);
+        if self.env.id() == ShardId(0) {
+            self.begin_stream(|cx, streams| Replication::start(cx, streams, recovered));
         }
-        self.dispatch_events();
+        if self.env.settings().replicates() {
+            self.stores.effects().want_labels();
+        }
         let (id, now) = (self.env.id().index(), self.env.clock());
         self.env.keep_alives().note_turn(id, now);
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
@@ -36,17 +39,28 @@ impl Shard {
         }
     }
 
-    /// A node that stood alone takes part from now on.
-    pub(super) fn ensure_replication(&mut self) {
-        if self.replication.is_none() {
-            self.own_store();
-            let streams = Arc::clone(&self.shared.streams);
-            if let Some((replication, mut cx)) = self.replication_context() {
-                let primary = Replication::start_as_primary(&mut cx, streams, None);
-                let start = primary.last_offset();
-                *replication = Some(Box::new(primary));
-                self.lifecycle.waits.begin_stream(start);
-            }
+    /// Begins replication with the state of all stores behind the log's end.
+    fn begin_stream(
+        &mut self,
+        start: impl FnOnce(&mut Context<'_>, Arc<SharedStreams>) -> Option<Replication>,
+    ) {
+        let streams = Arc::clone(&self.shared.streams);
+        self.latch_all();
+        self.with_stream(|replication, cx| {
+            cx.log.collect(cx.env, cx.stores);
+            *replication = start(cx, streams).map(Box::new);
+            Some(())
+        });
+        self.publish_admission();
+        self.stores.release();
+    }
+
+    /// On shard 0: a node that stood alone takes part from now on.
+    fn ensure_replication(&mut self) {
+        if self.replication.is_none() && self.env.id() == ShardId(0) {
+            self.begin_stream(|cx, streams| Some(Replication::start_as_primary(cx, streams, None)));
+            let start = self.replication.as_deref().map(Replication::last_offset);
+            self.lifecycle.waits.begin_stream(start.unwrap_or(0));
         }
     }
 
@@ -62,37 +76,22 @@ impl Shard {
         Answer::Done
     }
 
-    /// Once a turn, when all that came was handed in.
+    /// On shard 0, once a turn, when all input has been read.
     pub(super) fn drive_roles(&mut self) {
         self.with_replication(Replication::handle_time);
         self.take_sink_effects();
         self.follow_redis();
-        self.with_replication(Replication::go_on_installing);
-        // This precedes the snapshot for such a replica, so that it can apply all entries behind that.
-        let replication = self.replication.as_deref_mut();
-        if let Some(needs_values) = replication.and_then(|of| of.poll_needs_values(&self.env)) {
-            self.own_store().set_needs_values(needs_values);
-        }
-        if let Some(Some(mut walk)) = self.with_replication(Replication::drive_full_sync) {
-            loop {
-                self.own_store();
-                if self.with_replication(|replication, cx| {
-                    replication.walk_for_replicas(cx, &mut walk)
-                }) != Some(true)
-                {
-                    break;
-                }
-            }
-        }
+        self.go_on_installing();
+        self.drive_full_syncs();
         self.with_replication(Replication::take_source_events);
         self.drive_scopes();
         self.note_replicated();
         self.with_replication(Replication::finish_waits);
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
             && self.env.needs_resync()
-            && let Some(log) = self.durability.log_mut()
+            && let Some(mut log) = self.durability.own_log()
         {
-            election.sync_resynced(replication.shard_position(), log);
+            election.sync_resynced(replication.shard_position(), &mut log);
         }
         if let Some(Some(event)) = self.with_election(ElectionState::drive) {
             self.take_election_event(event);
@@ -102,25 +101,37 @@ impl Shard {
             cx.replication.describe_members(cx.env, elector.election());
         });
         self.with_replication(|replication, cx| replication.drive_finder(cx.env));
-        self.with_replication(|replication, cx| replication.publish_staleness(cx.env));
-        if self.control().is_some() {
-            self.send_publications_to_members();
+        if self.clients.has_relayed() {
+            self.relay_publications();
         }
         self.with_replication(Replication::drive_publications);
+        self.publish_admission();
         self.review_hold();
         self.review_waits();
         self.handle_local();
         self.with_replication(|replication, cx| replication.announce_links(cx.env));
     }
 
+    fn relay_publications(&mut self) {
+        if self.control().is_some() {
+            self.send_publications_to_members();
+        }
+        let publications = self.clients.take_relayed(&self.stores);
+        self.log_all();
+        self.with_replication(|replication, cx| replication.send_publications(cx, publications));
+    }
+
+    /// On shard 0: tells all shards when writes begin or cease to wait for a change of primary.
     pub(super) fn review_hold(&mut self) {
         if let Some(replication) = &mut self.replication {
             let owes_disconnect = replication.owes_disconnect();
             let is_held = replication.poll_hold(&self.env, &self.stores);
+            let was_held = std::mem::replace(&mut self.lifecycle.is_holding, is_held);
             if owes_disconnect && !is_held {
-                self.release_clients();
-            } else {
+                self.broadcast_control(ControlMessage::ReleaseClients);
+            } else if is_held != was_held {
                 self.pause_for_failover(is_held);
+                self.broadcast_control(ControlMessage::Hold(is_held));
             }
         }
     }
@@ -153,27 +164,17 @@ impl Shard {
         Instant::earliest(&[
             replication.deadline(&self.env),
             replication.hold_deadline(),
-            self.durability
-                .log()
-                .and_then(|log| log.replicated_deadline(&self.env)),
+            (self.durability.awaits_replicas())
+                .then(|| self.durability.log()?.replicated_deadline(&self.env))
+                .flatten(),
             self.peers.deadline(),
             self.election.as_deref().and_then(ElectionState::deadline),
             self.control().map(|control| control.deadline(&self.env)),
             (self.has_work_for_member()
                 || self.may_apply_from_redis()
-                || replication.has_publications_to_send(&self.clients))
+                || self.clients.has_relayed())
             .then_some(self.env.now().monotonic),
         ])
-    }
-
-    /// Applies the primary's stream, batch by batch, as far as claims allow.
-    pub(super) fn take_sink_effects(&mut self) {
-        while self.with_replication(Replication::take_effects) == Some(true)
-            && !self
-                .replication
-                .as_deref()
-                .is_some_and(Replication::has_pending)
-        {}
     }
 
     /// What decides whether a settled reply may leave.
@@ -194,28 +195,29 @@ impl Shard {
         self.with_election(ElectionState::tell_election_position);
     }
 
-    /// A shard tells shard 0 something.
+    /// Replication reports a step.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "all others are for replication"
     )]
-    pub(super) fn take_node_message(&mut self, from: ShardId, message: &NodeMessage) {
+    pub(super) fn take_node_message(&mut self, message: &NodeMessage) {
         match *message {
             NodeMessage::Started(position, _) if self.scopes.is_some() => {
                 self.with_scopes(|scoping, _| scoping.note_elected(position))
             }
-            NodeMessage::Started(position, is_lost) => self
-                .with_election(|election, cx| election.note_started(cx, from, position, is_lost)),
+            NodeMessage::Started(position, is_lost) => {
+                self.with_election(|election, cx| election.note_started(cx, position, is_lost))
+            }
             NodeMessage::Reached(position) => {
-                self.with_elector(|elector, cx| elector.note_reached(cx.env, from, position))
+                self.with_elector(|elector, cx| elector.note_reached(cx.env, position))
             }
             _ => self.with_replication(|replication, cx| {
-                replication.take_node_message(cx, from, message);
+                replication.take_node_message(cx, message);
             }),
         };
     }
 
-    /// Shard 0 tells this shard something.
+    /// Takes a step of replication, or news of the lease.
     pub(super) fn take_shard_message(&mut self, message: ShardMessage) {
         if let ShardMessage::Lease(end) = message {
             if let Some(replication) = &mut self.replication {
@@ -232,13 +234,12 @@ impl Shard {
         ) {
             self.ensure_replication();
         }
-        // What a Redis has sent may still be in the store's log buffer.
-        if message.needs_store() || self.follows_redis() {
-            self.own_store();
-        }
+        // What a Redis has sent may still be in the lanes.
+        self.log_all();
         let leads = matches!(message, ShardMessage::Lead { .. });
         let stops = matches!(message, ShardMessage::StopFollowing);
         self.with_replication(|replication, cx| replication.take_shard_message(cx, message));
+        self.with_replication(Replication::advance_node);
         if stops {
             self.take_sink_effects();
             self.with_replication(|replication, _| replication.tell_stopped());
@@ -251,12 +252,15 @@ impl Shard {
     pub(super) fn hold_writes(&mut self) {
         self.ensure_replication();
         self.pause_for_failover(true);
+        self.lifecycle.is_holding = true;
         self.with_replication(|replication, _| replication.hold_for_handover());
         self.send_control(ShardId(0), ControlMessage::WritesHeld);
     }
 
     fn take_lease(&mut self, end: Option<Instant>) {
-        self.with_election(|election, cx| election.take_lease(end.map(|of| cx.env.lease_end(of))));
+        if let Some(election) = &mut self.election {
+            election.take_lease(end.map(|of| self.env.lease_end(of)));
+        }
         self.durability.look_again();
     }
 
@@ -277,7 +281,7 @@ impl Shard {
 
     pub(super) fn take_scope_message(&mut self, message: ScopeMessage) {
         if matches!(message, ScopeMessage::Flush(..)) {
-            self.own_store();
+            self.log_all();
         }
         self.with_scopes(|scoping, cx| scoping.take_message(cx, message));
     }

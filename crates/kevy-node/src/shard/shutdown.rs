@@ -1,8 +1,9 @@
 //! The end of a shard: sessions get their replies, others are served until they need nobody, the log is made durable.
 
 use super::Shard;
-use crate::exec::{Message, Restart, set_shards};
+use crate::exec::{Message, Restart};
 use kevy_config::Settings;
+use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use kevy_scope::Exit;
 use std::sync::atomic::Ordering::SeqCst;
@@ -69,19 +70,6 @@ impl Shard {
         is_first
     }
 
-    /// Restarts with the shard count of the primary or the group.
-    pub(super) fn adopt_shards(&mut self, shards: u16) {
-        let mut settings = self.env.settings().clone();
-        set_shards(&mut settings, shards);
-        // The role stays: another one would open other ports.
-        settings.replication.upstream = self.settings_with_role().replication.upstream;
-        if self.restart(settings) {
-            tracing::warn!(
-                "Adopting the replication group's shard count, {shards}: the shards restart, and clients must reconnect"
-            );
-        }
-    }
-
     /// The process was asked to stop: no more requests are read, outstanding replies are sent.
     pub fn handle_shutdown(&mut self) {
         if self.lifecycle.shutdown != Shutdown::No {
@@ -143,10 +131,21 @@ impl Shard {
             }
             self.lifecycle.is_closing_log = true;
             let may_lack_writes = self.control().map(|of| of.state().may_lack_writes());
-            let is_settled = self.with_log(|log, env, _, _| {
+            if self.env.id() == ShardId(0) && self.durability.has_log() {
+                // No unit begins any more, but other shards may still be in one.
+                self.latch_all();
+                self.log_all();
+                self.stores.release();
+            }
+            let is_settled = self.with_own_log(|log, env, _| {
                 log.note_member_at_shutdown(env, may_lack_writes);
                 log.is_log_settled(env, until)
             });
+            // Shard 0 ends the log. The others stay for a snapshot that needs their keys, and for their own writes to it.
+            let is_last = self.env.id() == ShardId(0)
+                || !self.durability.has_log()
+                || self.shared.has_lost_shard.load(SeqCst);
+            let is_settled = if is_last { is_settled } else { Some(false) };
             if is_settled == Some(false) {
                 self.lifecycle.next_cron = self.env.now().monotonic + Duration::from_millis(1);
                 return;

@@ -1,4 +1,4 @@
-//! Answers `WAIT`, `WAITAOF` and `REPL.WAIT` for this shard's log and stream.
+//! Shard 0 answers `WAIT`, `WAITAOF` and `REPL.WAIT`.
 
 use super::Shard;
 use crate::base::Caller;
@@ -13,10 +13,10 @@ impl Shard {
         (question, written): (ReplicaQuestion, Written),
         until: Option<Instant>,
     ) {
+        self.log_all();
         let awaited = question.awaited(
-            &self.env,
             self.replication.as_deref(),
-            self.durability.log_mut(),
+            self.durability.own_log().as_deref_mut(),
         );
         self.lifecycle.waits.add(caller, (awaited, written), until);
         self.end_waits(None);
@@ -25,17 +25,20 @@ impl Shard {
     /// Answers the waits that are over. That of `stopped` is over in any case.
     #[inline(never)]
     pub(super) fn end_waits(&mut self, stopped: Option<Caller>) {
-        let waits = &mut self.lifecycle.waits;
+        let (mut waits, log) = (
+            std::mem::take(&mut self.lifecycle.waits),
+            self.durability.own_log(),
+        );
         let progress = Progress {
             replication: self.replication.as_deref(),
-            log: self.durability.log(),
+            log: log.as_deref(),
             stores: &self.stores,
+            misdirected: &|| self.misdirected(),
         };
-        let mut replies = waits.take_ended(&mut self.env, progress);
+        let mut replies = waits.take_ended(&self.env, progress);
         replies.extend(stopped.and_then(|caller| Some((caller, waits.stop(caller, progress)?))));
-        if let Some(replication) = &mut self.replication {
-            replication.set_awaited(!waits.is_empty());
-        }
+        drop(log);
+        self.lifecycle.waits = waits;
         for (caller, reply) in replies {
             self.reply(caller, reply);
         }

@@ -16,12 +16,8 @@ pub(crate) struct Admission {
     pub(crate) reads: Option<ErrorReply>,
     /// Commands wait: the store is in the middle of a change that takes several turns.
     pub(crate) is_closed: bool,
-    /// The log is so far behind that clients are not read.
+    /// A snapshot is so far behind that clients are not read.
     pub(crate) is_congested: bool,
-    /// The log cannot be written.
-    pub(crate) has_log_fault: bool,
-    /// What to tell clients if that is because the disk is full, which lasts until somebody acts.
-    pub(crate) full_disk: Option<ErrorReply>,
 }
 
 impl Admission {
@@ -68,12 +64,6 @@ impl Stores {
         &self.admission.others
     }
 
-    /// The error for clients, if some log has no room.
-    pub(crate) fn full_disk(&self) -> Option<&ErrorReply> {
-        let AdmissionView { own, others, .. } = &self.admission;
-        own.full_disk.as_ref().or(others.full_disk.as_ref())
-    }
-
     /// What this shard has published.
     #[inline]
     pub(crate) fn published_admission(&self) -> &Admission {
@@ -84,10 +74,7 @@ impl Stores {
     pub(crate) fn set_admission(&mut self, env: &mut Env, admission: Admission) {
         let own = &self.admission.own;
         let opens = own.writes.is_some() && admission.writes.is_none();
-        if opens
-            || (own.is_congested, own.has_log_fault)
-                != (admission.is_congested, admission.has_log_fault)
-        {
+        if opens || own.is_congested != admission.is_congested {
             env.other_shards().for_each(|shard| env.wake(shard));
         }
         self.shared.admissions.set(self.own, admission.clone());
@@ -134,8 +121,6 @@ impl Admissions {
             reads: others().find_map(|other| other.reads.clone()),
             is_closed: others().any(|other| other.is_closed),
             is_congested: others().any(|other| other.is_congested),
-            has_log_fault: others().any(|other| other.has_log_fault),
-            full_disk: others().find_map(|other| other.full_disk.clone()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Claims on this shard's store, for changes that take several turns: a replica applying a commit group, `DEBUG RELOAD`.
+//! Claims on this shard's store, for `DEBUG RELOAD`, which takes several turns, and for the requests that wait for its end.
 
 use super::Stores;
 use super::lock_table::{Access, Claim, LockTable, Ticket};
@@ -12,16 +12,6 @@ pub(crate) enum Waiting {
     Holder(TransactionId, Access),
     /// The files are read back; the claim is held under this name meanwhile.
     Reload(TransactionId),
-    /// A snapshot begins.
-    Snapshot,
-    /// A snapshot for replicas begins.
-    FullSync,
-    /// Entries of the primary's stream are applied.
-    Apply,
-    /// A snapshot of the primary takes the place of all keys.
-    Install,
-    /// The node hears that no write is under way.
-    Quiesce,
 }
 
 /// The claims on one store.
@@ -70,12 +60,6 @@ impl Stores {
         let access = match waiting {
             Waiting::Holder(_, access) => access,
             Waiting::Reload(_) => Access::Exclusive,
-            // These are done under the latch in one go: they only have to keep out of longer changes.
-            Waiting::Snapshot
-            | Waiting::FullSync
-            | Waiting::Apply
-            | Waiting::Install
-            | Waiting::Quiesce => Access::Shared,
         };
         let (ticket, is_held) = self.claims.table.enqueue(Claim::Whole(access));
         self.claims.waiting.insert(ticket, waiting);

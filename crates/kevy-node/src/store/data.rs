@@ -28,7 +28,11 @@ use std::sync::Arc;
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
     pub(crate) log: LogBuffer,
-    /// How far the feeds of scopes had come with the commits in `log`.
+    /// By [`Replacement`]: keys that are being loaded to take the place of `keyspace`.
+    replacements: [Option<Box<Keyspace>>; 2],
+    /// The number of the walk for which `keyspace` has a snapshot; 0 if there is none.
+    pub(crate) walk: u64,
+    /// How far the feeds of scopes had come with the effects that are staged in `log`.
     pub(crate) written: Written,
     /// Set while a Redis follows this server.
     pub(super) tap: Option<Box<Tap>>,
@@ -51,7 +55,18 @@ pub(crate) struct Store {
     pub(super) ranked_keys: Option<usize>,
 }
 
+/// Why all keys of a store are loaded anew, beside those that serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    FullSync,
+    Reload,
+}
+
 impl Store {
+    pub(crate) fn replacement(&mut self, why: Replacement) -> &mut Option<Box<Keyspace>> {
+        &mut self.replacements[why as usize]
+    }
+
     pub(crate) fn new(
         keyspace: Keyspace,
         settings: &Settings,
@@ -60,6 +75,8 @@ impl Store {
         let mut store = Self {
             keyspace,
             log: LogBuffer::default(),
+            replacements: [None, None],
+            walk: 0,
             written: Written::default(),
             tap: None,
             forms: EffectForms::default(),

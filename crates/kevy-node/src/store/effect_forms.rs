@@ -11,7 +11,7 @@ pub(super) struct EffectForms {
     has_scopes: bool,
     /// Replicas may connect at any time.
     replicates: bool,
-    /// A replica that keeps the keys of this store apart, such as an embedded one, or one of an earlier release.
+    /// A replica of an earlier release, or a reader of one shard's view.
     needs_values: bool,
 }
 

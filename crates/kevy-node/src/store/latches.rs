@@ -6,8 +6,9 @@
 //! The holder of the permit keeps its latches from one unit to the next, so a pipeline pays for them once.
 
 use super::Stores;
-use super::data::Store;
+use super::data::{Replacement, Store};
 use super::reclaiming::hand_over;
+use crate::base::Env;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
@@ -44,7 +45,19 @@ pub(super) struct Latch {
     is_used: bool,
 }
 
+impl Latch {
+    #[inline]
+    pub(super) fn store(&mut self) -> &mut Store {
+        self.guard.as_mut().expect("it is latched")
+    }
+}
+
 impl Table {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.by_shard.len()
+    }
+
     pub(crate) fn new(stores: impl Iterator<Item = Store>) -> Self {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
@@ -160,6 +173,21 @@ impl Stores {
         Some(look(&self.shared.table.by_shard[id.index()].lock()))
     }
 
+    /// Whether no store has a key. This waits for the latches that are not held.
+    pub(crate) fn are_empty(&self) -> bool {
+        (0..self.latches.len() as u16)
+            .all(|id| self.inspect(ShardId(id), |store| store.keyspace.is_empty()) == Some(true))
+    }
+
+    /// Frees the keys that were loaded beside those of every store. All stores are latched.
+    pub(crate) fn drop_replacements(&mut self, env: &Env, why: Replacement) {
+        for id in env.all_shards() {
+            if let Some(keyspace) = self.get(id).replacement(why).take() {
+                self.free_keyspace(*keyspace);
+            }
+        }
+    }
+
     /// Latches a store unless another shard holds it. It may have queued parts.
     #[inline]
     pub(crate) fn try_latch(&mut self, id: ShardId) -> bool {
@@ -205,7 +233,7 @@ impl Stores {
                 return false;
             }
             // The only shard of a process keeps its guard for good, and so pays for no atomic operation.
-            if self.shared.progress.len() > 1 {
+            if self.shared.table.len() > 1 {
                 self.locked.push(id);
             }
         }

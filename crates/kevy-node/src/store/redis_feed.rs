@@ -35,8 +35,8 @@ pub(crate) struct RedisFeed {
 #[derive(Debug)]
 pub(crate) struct OpenFeed {
     pub(crate) feed: Feed,
-    /// By store: its last commit in the feed.
-    pub(crate) commits: Vec<u64>,
+    /// The latest epoch of a commit in the feed.
+    pub(crate) epoch: u64,
     /// The shards that have served a replica.
     readers: Vec<ShardId>,
     pacer: Pacer,
@@ -233,7 +233,7 @@ impl Stores {
         }
         join(open.get_or_insert_with(|| OpenFeed {
             feed: Feed::new(env.shards(), env.rng(), now.monotonic),
-            commits: vec![0; env.shards().into()],
+            epoch: 0,
             readers: Vec::new(),
             pacer: Pacer::default(),
         }));
@@ -255,7 +255,7 @@ impl Stores {
         let (Some(tap), true) = (&mut store.tap, store.log.has_staged()) else {
             return;
         };
-        let effects: Requests<'_> = store.log.staged();
+        let effects: Requests<'_> = store.log.staged.requests();
         effects.for_each(|effect| tap.take(effect));
         if tap.segment.len_bytes() > UNCUT_BYTES {
             store.set_tap(None);
@@ -333,7 +333,7 @@ impl Stores {
         let Some(mut open) = feed.lock(generation) else {
             return;
         };
-        open.commits[id.index()] = commit;
+        open.epoch = open.epoch.max(commit);
         match open
             .feed
             .add_segment(id.index(), segment, env.now().monotonic)

@@ -3,8 +3,6 @@
 use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
-use super::ledger::Ledger;
-use super::log_positions::LogPositions;
 use super::ordered_slots::OrderedSlots;
 use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
@@ -14,15 +12,16 @@ use crate::base::ShardConfig;
 use crossbeam_utils::CachePadded;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Partition;
-use kevy_member::Feeds;
+use kevy_log::epochs::Lanes;
+use kevy_member::{Feeds, Written};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
+use std::sync::atomic::{AtomicI64, AtomicUsize};
 
-/// How many bytes may wait in a log buffer, or for the replicas, before no shard reads from clients.
+/// How many bytes may wait in a lane, or for the replicas, before no shard reads from clients.
 pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 
 /// The stores of a process, and what orders their commits.
@@ -31,8 +30,7 @@ pub(crate) struct SharedStores {
     pub(super) table: Table,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
-    pub(super) ledger: CachePadded<Ledger>,
-    pub(super) log_positions: LogPositions,
+    pub(super) lanes: Lanes<Written>,
     pub(super) backpressure: Backpressure,
     pub(super) clock: CachePadded<ExpiryClock>,
     pub(super) ordered_slots: Arc<OrderedSlots>,
@@ -42,15 +40,7 @@ pub(crate) struct SharedStores {
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) redis_feed: CachePadded<RedisFeed>,
-    pub(super) progress: Box<[CachePadded<Progress>]>,
-}
-
-/// How far the commits of one store have come.
-#[derive(Debug, Default)]
-pub(super) struct Progress {
     pub(super) watermark: Watermark,
-    /// Its log buffer is not empty.
-    pub(super) has_unlogged: AtomicBool,
 }
 
 impl SharedStores {
@@ -73,8 +63,7 @@ impl SharedStores {
             table: Table::new(stores),
             ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),
-            ledger: CachePadded::default(),
-            log_positions: LogPositions::new(shards),
+            lanes: Lanes::new(shards.into()),
             backpressure: Backpressure::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)).into(),
             ordered_slots,
@@ -84,7 +73,7 @@ impl SharedStores {
                 .router("")
                 .map(|router| Arc::new(Feeds::new(router.table().clone()))),
             redis_feed: CachePadded::default(),
-            progress: (0..shards).map(|_| CachePadded::default()).collect(),
+            watermark: Watermark::new(shards),
         }
     }
 }

@@ -1,25 +1,37 @@
-//! How far a store's commits may be shown to clients, and which commits a reply depends on.
+//! Up to which epoch commits may be shown to clients, and which epochs a reply depends on.
 
 use super::ScopeSet;
+use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
-use smallvec::SmallVec;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-/// Written by a store's owner, read by every shard that holds replies back.
-#[derive(Debug, Default)]
+/// Written under the log's lock, and read by every shard that holds replies back.
+#[derive(Debug)]
 pub(crate) struct Watermark {
-    /// Commits up to this one are as durable and as replicated as the settings demand, or given up.
-    settled: AtomicU64,
-    /// Commits up to this one must not be acknowledged any more.
+    /// Epochs up to this one are as durable and as replicated as the settings demand, or given up.
+    settled: CachePadded<AtomicU64>,
+    /// Epochs up to this one must not be acknowledged any more.
     given_up: AtomicU64,
-    /// The shards to wake when either moves.
-    waiting: Mutex<Vec<ShardId>>,
+    /// A bit for each shard that is to be woken when either moves.
+    waiting: Box<[CachePadded<AtomicU64>]>,
+    has_unstable_keys: AtomicBool,
+    unstable_keys: Mutex<UnstableKeys>,
     /// A [`StreamProgress`]. Nobody is woken for it.
-    stream: [AtomicU64; 2],
+    stream: CachePadded<[AtomicU64; 2]>,
 }
 
-/// Offsets in the replication stream of a store, as of its owner's last turn.
+/// While the log is stalled: the keys whose last change a crash or a failover could undo. Reads of others need not wait.
+#[derive(Debug, Default)]
+pub(crate) struct UnstableKeys {
+    /// Nothing is known of the keys that later epochs have changed.
+    pub(crate) epoch: u64,
+    pub(crate) keys: BTreeSet<Vec<u8>>,
+}
+
+/// Offsets in the replication stream, as of shard 0's last turn.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StreamProgress {
     pub(crate) last: u64,
@@ -28,60 +40,109 @@ pub(crate) struct StreamProgress {
 }
 
 impl Watermark {
-    pub(crate) fn is_settled(&self, sequence: u64) -> bool {
-        sequence <= self.settled.load(Ordering::Acquire)
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            settled: CachePadded::default(),
+            given_up: AtomicU64::new(0),
+            waiting: (0..shards.div_ceil(64))
+                .map(|_| CachePadded::default())
+                .collect(),
+            has_unstable_keys: AtomicBool::new(false),
+            unstable_keys: Mutex::default(),
+            stream: CachePadded::default(),
+        }
     }
 
-    /// To be asked after [`Watermark::is_settled`], because a commit that is given up becomes settled, too.
-    pub(crate) fn is_given_up(&self, sequence: u64) -> bool {
-        sequence <= self.given_up.load(Ordering::Acquire)
+    #[inline]
+    pub(crate) fn is_settled(&self, epoch: u64) -> bool {
+        epoch <= self.settled.load(SeqCst)
+    }
+
+    /// To be asked after [`Watermark::is_settled`], because an epoch that is given up becomes settled, too.
+    #[inline]
+    pub(crate) fn is_given_up(&self, epoch: u64) -> bool {
+        epoch <= self.given_up.load(SeqCst)
     }
 
     /// Whether a commit that was given up must not be shown yet.
+    #[inline]
     pub(crate) fn hides_abandoned(&self) -> bool {
-        !self.is_settled(self.given_up.load(Ordering::Acquire))
+        !self.is_settled(self.given_up.load(SeqCst))
     }
 
     /// As [`Watermark::is_settled`]. If the answer is no, `shard` is woken when the watermark moves.
-    pub(crate) fn poll(&self, sequence: u64, shard: ShardId) -> bool {
-        if self.is_settled(sequence) {
+    #[inline]
+    pub(crate) fn poll(&self, epoch: u64, shard: ShardId) -> bool {
+        if self.is_settled(epoch) {
             return true;
         }
-        let mut waiting = self.waiting.lock();
-        if !waiting.contains(&shard) {
-            waiting.push(shard);
+        let (word, bit) = (&self.waiting[shard.index() / 64], 1 << (shard.0 % 64));
+        if word.load(SeqCst) & bit == 0 {
+            word.fetch_or(bit, SeqCst);
         }
-        self.is_settled(sequence)
+        self.is_settled(epoch)
     }
 
     pub(crate) fn publish_stream(&self, progress: StreamProgress) {
-        self.stream[0].store(progress.last, Ordering::Relaxed);
-        self.stream[1].store(progress.slowest, Ordering::Relaxed);
+        self.stream[0].store(progress.last, Relaxed);
+        self.stream[1].store(progress.slowest, Relaxed);
     }
 
     pub(crate) fn stream_progress(&self) -> StreamProgress {
-        let [last, slowest] = self.stream.each_ref().map(|of| of.load(Ordering::Relaxed));
+        let [last, slowest] = self.stream.each_ref().map(|of| of.load(Relaxed));
         StreamProgress { last, slowest }
     }
 
-    /// Returns the shards to wake.
-    pub(crate) fn settle(&self, sequence: u64) -> Vec<ShardId> {
-        self.settled.store(sequence, Ordering::Release);
-        std::mem::take(&mut self.waiting.lock())
+    #[inline]
+    pub(crate) fn settle(&self, epoch: u64, wake: impl FnMut(ShardId)) {
+        self.settled.store(epoch, SeqCst);
+        self.wake_waiting(wake);
     }
 
-    /// Returns the shards to wake.
-    pub(crate) fn give_up(&self, sequence: u64) -> Vec<ShardId> {
-        self.given_up.store(sequence, Ordering::Release);
-        std::mem::take(&mut self.waiting.lock())
+    pub(crate) fn give_up(&self, epoch: u64, wake: impl FnMut(ShardId)) {
+        self.given_up.store(epoch, SeqCst);
+        self.wake_waiting(wake);
+    }
+
+    #[inline]
+    fn wake_waiting(&self, mut wake: impl FnMut(ShardId)) {
+        for (first, word) in (0_u16..).step_by(64).zip(&self.waiting) {
+            let mut bits = word.swap(0, SeqCst);
+            while bits != 0 {
+                wake(ShardId(first + bits.trailing_zeros() as u16));
+                bits &= bits - 1;
+            }
+        }
+    }
+
+    pub(crate) fn set_unstable_keys(&self, unstable: Option<UnstableKeys>) {
+        let mut known = self.unstable_keys.lock();
+        self.has_unstable_keys.store(unstable.is_some(), SeqCst);
+        *known = unstable.unwrap_or_default();
+    }
+
+    #[inline]
+    pub(crate) fn has_unstable_keys(&self) -> bool {
+        self.has_unstable_keys.load(Relaxed)
+    }
+
+    /// Whether no unsettled commit has changed these keys of a store, whose last commit is of the epoch `shown`.
+    pub(crate) fn are_stable<'a>(
+        &self,
+        shown: u64,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+    ) -> bool {
+        let unstable = self.unstable_keys.lock();
+        shown <= unstable.epoch && keys.all(|key| !unstable.keys.contains(key))
     }
 }
 
 /// The commits that some output tells of and that were not settled when it was made.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dependencies {
-    /// For each store the first and the last of them.
-    commits: SmallVec<[(ShardId, u64, u64); 2]>,
+    /// The first and the last of their epochs; 0 if there are none.
+    first: u64,
+    last: u64,
     /// If they were seen on a primary that waits for replicas or a lease: the number of its view of scopes at the first of them.
     view: Option<u64>,
     /// The scopes that were written.
@@ -91,22 +152,25 @@ pub(crate) struct Dependencies {
 impl Dependencies {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.commits.is_empty()
-    }
-
-    pub(crate) fn add(&mut self, store: ShardId, sequence: u64, view: Option<u64>) {
-        self.add_range((store, sequence, sequence), view);
+        self.last == 0
     }
 
     #[inline]
-    fn add_range(&mut self, (store, from, to): (ShardId, u64, u64), view: Option<u64>) {
+    pub(crate) fn add(&mut self, epoch: u64, view: Option<u64>) {
+        self.add_range((epoch, epoch), view);
+    }
+
+    #[inline]
+    fn add_range(&mut self, (first, last): (u64, u64), view: Option<u64>) {
         if let Some(view) = view {
             self.view = Some(self.view.map_or(view, |known| known.min(view)));
         }
-        match self.commits.iter_mut().find(|(known, ..)| *known == store) {
-            Some((_, first, last)) => (*first, *last) = (from.min(*first), to.max(*last)),
-            None => self.commits.push((store, from, to)),
-        }
+        self.first = if self.is_empty() {
+            first
+        } else {
+            self.first.min(first)
+        };
+        self.last = self.last.max(last);
     }
 
     #[inline]
@@ -118,14 +182,15 @@ impl Dependencies {
     /// As [`Dependencies::merge`], without the scopes.
     #[inline]
     pub(crate) fn merge_commits(&mut self, other: &Self) {
-        for range in other.iter() {
-            self.add_range(range, other.view);
+        if let Some(epochs) = other.epochs() {
+            self.add_range(epochs, other.view);
         }
     }
 
-    /// Each store with the first and the last commit.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (ShardId, u64, u64)> {
-        self.commits.iter().copied()
+    /// The first and the last epoch.
+    #[inline]
+    pub(crate) fn epochs(&self) -> Option<(u64, u64)> {
+        (!self.is_empty()).then_some((self.first, self.last))
     }
 
     pub(crate) fn add_scopes(&mut self, scopes: ScopeSet) {

@@ -130,6 +130,14 @@ impl fmt::Display for SinkReport {
             Self::Refused(why) if why.starts_with(crate::refusals::STRANGER) => {
                 return f.write_str(why);
             }
+            Self::Refused(why)
+                if why.ends_with(", the replica 1") && self.primary_shards().is_some() =>
+            {
+                return write!(
+                    f,
+                    "The primary refuses this replica: {why}. It is of an earlier release, and sends a stream for each shard. Upgrade the primary"
+                );
+            }
             Self::Refused(why) => return write!(f, "The primary refuses this replica: {why}"),
             Self::Discarded { common, entries } => {
                 return write!(
@@ -140,6 +148,12 @@ impl fmt::Display for SinkReport {
             Self::Outdated { epoch, floor } => {
                 &format!("its epoch {epoch} is outdated; waiting for epoch {floor} or later")
             }
+            Self::ShardsMismatch {
+                primary,
+                replica: 1,
+            } => &format!(
+                "it is of an earlier release, and sends a stream for each of its {primary} shards. Upgrade the primary"
+            ),
             Self::ShardsMismatch { primary, replica } => {
                 &format!("it has {primary} streams, but this replica expects {replica}")
             }

@@ -1,7 +1,9 @@
 //! What replicas say, and what becomes of it.
 
 use super::link::{CloseReason, Link, LinkId, LinkState};
+use super::slot::SlotKey;
 use super::{Role, Source, SourceEvent};
+use crate::Share;
 use bytes::{Buf, BytesMut};
 use kevy_proto::replication::{
     Answer, Capabilities, Continuity, Handshake, Members, PeerRequest, Terms, VERSION, push_ordered,
@@ -12,8 +14,15 @@ use kevy_proto::time::Instant;
 impl Source {
     /// A replica has connected, from `peer`. `link` was never used before.
     pub fn handle_open(&mut self, link: LinkId, peer: &str, now: Instant) {
-        self.links.insert(link, Link::new(peer.into(), now));
-        if self.links.len() > self.max_links() {
+        self.open(link, Link::new(peer.into(), now));
+    }
+
+    pub(super) fn open(&mut self, link: LinkId, open: Link) {
+        let listener = open.listener;
+        self.links.insert(link, open);
+        // The limit is for each listener, because a reader of views connects to all of them.
+        let of_listener = self.links.values().filter(|of| of.listener == listener);
+        if of_listener.count() > self.max_links() {
             self.close(link, CloseReason::TooMany);
         }
     }
@@ -28,13 +37,14 @@ impl Source {
         let Some(gone) = self.links.remove(&link) else {
             return;
         };
-        let Some(replica) = gone.replica else {
+        let Some(key) = gone.replica else {
             return;
         };
-        let slot = self.slots.get_mut(&replica);
+        let slot = self.slots.get_mut(&key);
         if let Some(slot) = slot.filter(|slot| slot.link == Some(link)) {
             slot.detach(now);
-            self.events.push_back(SourceEvent::Detached { replica });
+            self.events
+                .push_back(SourceEvent::Detached { replica: key.name });
         }
     }
 
@@ -136,18 +146,16 @@ impl Source {
             let text = "ERR the primary has keys in other databases than 0: upgrade this replica";
             return self.refuse(link, text, CloseReason::Refused);
         }
-        if let Err(text) = self.admit(handshake) {
-            return self.refuse(link, &text, CloseReason::Refused);
-        }
-        let last = self.last_offset();
-        let found = self
-            .history
-            .judge(handshake.history, handshake.epoch, handshake.from, last);
+        let view = match self.admit(link, handshake) {
+            Ok(view) => view,
+            Err(text) => return self.refuse(link, &text, CloseReason::Refused),
+        };
+        let found = self.judge(view, handshake);
         let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
         let continues = !handshake.full
             && (found == Continuity::Continues || is_mutant)
             && self.backlog.frames_from(handshake.from).is_ok();
-        self.attach(link, handshake, continues, now);
+        self.attach(link, view, handshake, continues, now);
         if let Continuity::Forked { common } = found {
             self.events.push_back(SourceEvent::Forked {
                 replica: handshake.id.clone(),
@@ -156,22 +164,23 @@ impl Source {
             });
         }
         if continues {
-            let terms = self.terms(handshake.from);
+            let terms = self.terms(view, handshake.from);
             self.answer(link, &Answer::Continue(terms));
         }
     }
 
-    pub(super) fn terms(&self, offset: u64) -> Terms {
+    pub(super) fn terms(&self, view: Option<Share>, offset: u64) -> Terms {
         Terms {
             epoch: self.epoch(),
             offset,
-            shards: Some(self.config.shards),
-            history: Some(self.history.clone()),
+            shards: Some(view.map_or(self.config.shards, |view| view.shards)),
+            history: Some(self.history_of(view)),
             port: self.config.port,
         }
     }
 
-    fn admit(&mut self, handshake: &Handshake) -> Result<(), String> {
+    /// Returns the view that the connection gets, or the text of its refusal.
+    fn admit(&mut self, link: LinkId, handshake: &Handshake) -> Result<Option<Share>, String> {
         self.admit_by_role(handshake)?;
         if handshake.version > VERSION {
             return Err(format!(
@@ -179,7 +188,13 @@ impl Source {
                 handshake.version
             ));
         }
-        let (shard, shards) = (self.config.shard, self.config.shards);
+        let mut view = None;
+        if let Some(open) = self.links.get_mut(&link) {
+            open.choose_view(handshake)?;
+            view = open.view;
+        }
+        let whole = (self.config.shard, self.config.shards);
+        let (shard, shards) = view.map_or(whole, |view| (view.shard, view.shards));
         if handshake.shards.is_some_and(|theirs| theirs != shards) {
             return Err(format!(
                 "ERR shard count mismatch: the primary has {shards}, the replica {}",
@@ -192,8 +207,9 @@ impl Source {
                 handshake.shard.unwrap_or_default()
             ));
         }
-        if self.slots.contains_key(&handshake.id) || self.make_room() {
-            return Ok(());
+        let key = SlotKey::new(&handshake.id, view);
+        if self.slots.contains_key(&key) || self.make_room(&key) {
+            return Ok(view);
         }
         Err("ERR too many replicas".into())
     }
@@ -219,23 +235,32 @@ impl Source {
         }
     }
 
-    /// Forgets the replica that has been gone for longest, if there are too many.
-    fn make_room(&mut self) -> bool {
-        if self.slots.len() < self.config.max_replicas {
+    /// Forgets the replica that has been gone for longest, if the view of `new` has too many.
+    fn make_room(&mut self, new: &SlotKey) -> bool {
+        let of_view = || self.slots.iter().filter(|(key, _)| key.view == new.view);
+        if of_view().count() < self.config.max_replicas {
             return true;
         }
-        let gone = self.slots.iter().filter(|(_, slot)| slot.gone_at.is_some());
+        let gone = of_view().filter(|(_, slot)| slot.gone_at.is_some());
         let oldest = gone.min_by_key(|(_, slot)| slot.gone_at);
         let oldest = oldest.map(|(replica, _)| replica.clone());
         oldest.is_some_and(|replica| self.slots.remove(&replica).is_some())
     }
 
-    fn attach(&mut self, link: LinkId, handshake: &Handshake, continues: bool, now: Instant) {
-        let slot = self.slots.entry(handshake.id.clone()).or_default();
+    fn attach(
+        &mut self,
+        link: LinkId,
+        view: Option<Share>,
+        handshake: &Handshake,
+        continues: bool,
+        now: Instant,
+    ) {
+        let key = SlotKey::new(&handshake.id, view);
+        let slot = self.slots.entry(key.clone()).or_default();
         let before = slot.link.filter(|before| *before != link);
         slot.attach(link, continues, handshake.port);
         let capabilities = self.links.get(&link).map(|open| open.capabilities);
-        slot.is_outside = capabilities.is_some_and(|of| of.members);
+        slot.is_outside = view.is_some() || capabilities.is_some_and(|of| of.members);
         slot.needs_values = capabilities.is_none_or(|of| !of.derive);
         slot.member = capabilities.and_then(|of| of.member);
         if let Some(before) = before {
@@ -249,7 +274,7 @@ impl Source {
                 open.queue(out.freeze());
                 open.next_cut = Some(0);
             }
-            open.replica = Some(handshake.id.clone());
+            open.replica = Some(key);
             open.heard_at = now;
             open.next = handshake.from.saturating_add(1);
             open.state = if continues {

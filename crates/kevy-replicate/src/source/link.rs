@@ -1,7 +1,9 @@
 //! One connection of a replica.
 
 use super::publications::Unsent;
+use super::slot::SlotKey;
 use super::{HANDSHAKE_TIMEOUT, HEARTBEAT, SourceConfig};
+use crate::Share;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::replication::{Capabilities, SnapshotDigest};
 use kevy_proto::resp::{Decoder, Limits};
@@ -87,8 +89,12 @@ impl fmt::Display for CloseReason {
 pub(super) struct Link {
     pub(super) peer: String,
     pub(super) state: LinkState,
-    /// The replica's name, once it has said it.
-    pub(super) replica: Option<String>,
+    /// The shard whose listener accepted it, if the node offers views.
+    pub(super) listener: Option<Share>,
+    /// The shard whose keys it gets; none for the whole stream.
+    pub(super) view: Option<Share>,
+    /// The replica's slot, once it has said its name.
+    pub(super) replica: Option<SlotKey>,
     /// The first entry that has not been handed to the connection.
     pub(super) next: u64,
     /// The same for cuts, if it gets them.
@@ -121,6 +127,8 @@ impl Link {
         Self {
             peer,
             state: LinkState::Greeting,
+            listener: None,
+            view: None,
             replica: None,
             next: 0,
             next_cut: None,
@@ -139,6 +147,13 @@ impl Link {
             publications: Unsent::default(),
             members_due: false,
         }
+    }
+
+    /// The replica's name, or nothing before its handshake.
+    pub(super) fn name(&self) -> String {
+        self.replica
+            .as_ref()
+            .map_or(String::new(), |key| key.name.clone())
     }
 
     pub(super) fn queue(&mut self, bytes: Bytes) {

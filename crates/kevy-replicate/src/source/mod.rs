@@ -20,6 +20,7 @@ mod slot;
 mod snapshot;
 mod transfer;
 mod transmit;
+mod view;
 
 pub use link::{CloseReason, LinkId};
 pub use slot::ReplicaStatus;
@@ -33,7 +34,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{CutRange, Epoch, History, HistoryId, Members};
 use kevy_proto::time::Instant;
 use link::{Link, LinkState};
-use slot::Slot;
+use slot::{Slot, SlotKey};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
@@ -204,7 +205,7 @@ pub struct Source {
     /// Entries beyond are not sent yet.
     sendable: u64,
     links: BTreeMap<LinkId, Link>,
-    slots: BTreeMap<String, Slot>,
+    slots: BTreeMap<SlotKey, Slot>,
     /// Bounded by the number of links: the owner drains it after each call.
     events: VecDeque<SourceEvent>,
     /// What replicas outside of the cluster are told, if this node is a member of one.
@@ -220,6 +221,8 @@ pub struct Source {
     sync_reserve_bytes: Option<usize>,
     /// Those of the newest branch: at most one for each entry of the backlog.
     cuts: VecDeque<CutRange>,
+    /// The shard of the view that got the last snapshot; none for the whole stream.
+    last_snapshot_view: Option<ShardId>,
 }
 
 #[derive(Debug)]
@@ -253,6 +256,7 @@ impl Source {
             offers_cuts: false,
             sync_reserve_bytes: None,
             cuts: VecDeque::new(),
+            last_snapshot_view: None,
         }
     }
 

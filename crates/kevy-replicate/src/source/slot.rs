@@ -2,10 +2,38 @@
 
 use super::Source;
 use super::link::{LinkId, LinkState};
-use crate::Freshness;
+use crate::{Freshness, Share};
 use kevy_proto::election::NodeId;
+use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::time::Duration;
+
+/// Names a slot. A reader of views has one for each view, and they sort next to each other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SlotKey {
+    pub(super) name: String,
+    /// The shard and the shard count; none for the whole stream.
+    pub(super) view: Option<(ShardId, u16)>,
+}
+
+impl SlotKey {
+    pub(super) fn new(name: &str, view: Option<Share>) -> Self {
+        Self {
+            name: name.into(),
+            view: view.map(|view| (view.shard, view.shards)),
+        }
+    }
+}
+
+/// What a connected replica has acknowledged for all keys.
+#[derive(Clone, Copy)]
+struct Progress<'a> {
+    name: &'a str,
+    acked: u64,
+    durable: u64,
+    fresh_at: Option<Instant>,
+    is_member: bool,
+}
 
 /// A replica, connected or gone for not too long.
 #[derive(Debug, Default)]
@@ -97,12 +125,15 @@ impl Slot {
 }
 
 impl Source {
-    /// What is known of each replica.
+    /// What is known of each replica. A reader of several views is shown by the slowest that is connected.
     pub fn replicas(&self, now: Instant) -> impl Iterator<Item = ReplicaStatus> {
-        self.slots.iter().map(move |(id, slot)| {
+        let slowest = self
+            .slots_by_name()
+            .filter_map(|slots| slots.min_by_key(|(_, slot)| (slot.link.is_none(), slot.acked)));
+        slowest.map(move |(key, slot)| {
             let link = slot.link.and_then(|link| self.links.get(&link));
             ReplicaStatus {
-                id: id.clone(),
+                id: key.name.clone(),
                 peer: link.map_or(String::new(), |link| link.peer.clone()),
                 port: slot.port,
                 state: link.map_or("offline", |link| state_name(&link.state)),
@@ -122,36 +153,74 @@ impl Source {
         self.slots.values().any(|slot| slot.needs_values)
     }
 
-    /// The connected replicas that follow the stream.
-    fn live(&self) -> impl Iterator<Item = &Slot> {
-        self.live_by_name().map(|(_, slot)| slot)
+    /// For each name, its slots.
+    fn slots_by_name(&self) -> impl Iterator<Item = impl Iterator<Item = (&SlotKey, &Slot)>> {
+        let mut rest = self.slots.iter();
+        std::iter::from_fn(move || {
+            let slots = rest.clone();
+            let (first, _) = rest.next()?;
+            let others = rest
+                .clone()
+                .take_while(|(key, _)| key.name == first.name)
+                .count();
+            rest.by_ref().take(others).for_each(drop);
+            Some(slots.take(1 + others))
+        })
     }
 
-    fn live_by_name(&self) -> impl Iterator<Item = (&String, &Slot)> {
-        self.slots.iter().filter(|(_, slot)| {
+    /// The connected replicas that follow the whole stream, or all of its views.
+    fn live(&self) -> impl Iterator<Item = Progress<'_>> {
+        self.slots_by_name()
+            .filter_map(|slots| self.progress(slots))
+    }
+
+    /// The progress of one name. A reader of views has only what it has acknowledged on all of them.
+    fn progress<'a>(
+        &self,
+        slots: impl Iterator<Item = (&'a SlotKey, &'a Slot)>,
+    ) -> Option<Progress<'a>> {
+        let live = slots.filter(|(_, slot)| {
             let link = slot.link.and_then(|link| self.links.get(&link));
             link.is_some_and(|link| matches!(link.state, LinkState::Live))
-        })
+        });
+        let mut least = None;
+        for (count, (key, slot)) in (1..).zip(live) {
+            let progress = least.get_or_insert(Progress {
+                name: &key.name,
+                acked: slot.acked,
+                durable: slot.durable,
+                fresh_at: slot.freshness.at(),
+                is_member: self.is_member(slot),
+            });
+            progress.acked = progress.acked.min(slot.acked);
+            progress.durable = progress.durable.min(slot.durable);
+            progress.fresh_at = progress.fresh_at.min(slot.freshness.at());
+            if key
+                .view
+                .is_none_or(|(_, shards)| count == u32::from(shards))
+            {
+                return least;
+            }
+        }
+        None
     }
 
     /// The names of the replicas that have applied everything up to `offset`: the same ones on all shards count.
     pub fn acknowledging(&self, offset: u64) -> impl Iterator<Item = &str> {
-        let having = self
-            .live_by_name()
-            .filter(move |(_, slot)| slot.acked >= offset);
-        having.map(|(name, _)| name.as_str())
+        let having = self.live().filter(move |replica| replica.acked >= offset);
+        having.map(|replica| replica.name)
     }
 
     /// How many replicas had, at most `max_lag` ago, everything that there was then (`min_replicas_max_lag_ms`). A replica
     /// that only says that it is there and does not advance is not among them.
     pub fn good_replicas(&self, now: Instant, max_lag: Duration) -> usize {
-        let is_good = |slot: &&Slot| {
-            slot.freshness
-                .at()
+        let is_good = |replica: &Progress<'_>| {
+            replica
+                .fresh_at
                 .is_some_and(|at| now.saturating_since(at) <= max_lag)
         };
         let good = || self.live().filter(is_good);
-        let members = good().filter(|slot| self.is_member(slot)).count();
+        let members = good().filter(|replica| replica.is_member).count();
         if members < self.members_needed {
             members
         } else {
@@ -205,7 +274,7 @@ impl Source {
     /// Up to where at least `replicas` replicas have applied everything (`min_replicas_to_write`), and, if `durably`, would have it
     /// after a crash: what waits for them may go up to here. No limit if `replicas` is 0.
     pub fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
-        let members = self.live().filter(|slot| self.is_member(slot));
+        let members = self.live().filter(|replica| replica.is_member);
         let on_members = offset_on(members, replicas.min(self.members_needed), durably);
         if replicas <= self.members_needed {
             return on_members;
@@ -215,7 +284,7 @@ impl Source {
 }
 
 /// Up to where `count` of these replicas have everything.
-fn offset_on<'a>(slots: impl Iterator<Item = &'a Slot>, count: usize, durably: bool) -> u64 {
+fn offset_on<'a>(slots: impl Iterator<Item = Progress<'a>>, count: usize, durably: bool) -> u64 {
     let Some(at) = count.checked_sub(1) else {
         return u64::MAX;
     };

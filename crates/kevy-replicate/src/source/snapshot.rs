@@ -1,7 +1,7 @@
 //! Full synchronization: the owner hands over a snapshot in chunks while the log goes on.
 
 use super::link::{CloseReason, Link, LinkId, LinkState};
-use super::slot::Slot;
+use super::slot::{Slot, SlotKey};
 use super::{Source, SourceEvent};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::replication::{
@@ -178,7 +178,6 @@ impl Source {
         let (first, next_offset) = (self.backlog.first_offset(), self.next_offset());
         let mut outrun = Vec::new();
         for (id, link) in &mut self.links {
-            let name = || link.replica.clone().unwrap_or_default();
             let event = match &link.state {
                 LinkState::Live if link.next < first => {
                     link.is_suspect = true;
@@ -189,7 +188,7 @@ impl Source {
                     outrun.extend((link.snapshot_attempts >= MAX_SNAPSHOT_ATTEMPTS).then_some(*id));
                     SourceEvent::SnapshotOutrun {
                         link: *id,
-                        replica: name(),
+                        replica: link.name(),
                     }
                 }
                 LinkState::Greeting
@@ -209,17 +208,15 @@ impl Source {
 /// Sends a live replica back to wait for a snapshot.
 pub(super) fn fall_out(
     link: &mut Link,
-    slots: &mut BTreeMap<String, Slot>,
+    slots: &mut BTreeMap<SlotKey, Slot>,
     next_offset: u64,
 ) -> SourceEvent {
-    let replica = link.replica.clone().unwrap_or_default();
-    slots
-        .get_mut(&replica)
-        .into_iter()
-        .for_each(Slot::begin_full_sync);
+    if let Some(slot) = link.replica.as_ref().and_then(|key| slots.get_mut(key)) {
+        slot.begin_full_sync();
+    }
     link.state = LinkState::Waiting { announced: false };
     SourceEvent::FellOut {
-        replica,
+        replica: link.name(),
         lag_entries: next_offset - link.next,
     }
 }

@@ -1,6 +1,7 @@
 //! One snapshot for all replicas that wait for one. The slowest sets the pace, unless it stalls.
 
 use super::{LinkId, Source};
+use crate::Share;
 use bytes::Bytes;
 
 /// With less room than this on any connection, the snapshot pauses.
@@ -11,6 +12,7 @@ const MIN_ROOM_BYTES: usize = 256 * 1024;
 pub struct SnapshotTransfer {
     links: Vec<LinkId>,
     offset: u64,
+    view: Option<Share>,
 }
 
 impl SnapshotTransfer {
@@ -18,8 +20,33 @@ impl SnapshotTransfer {
     pub fn begin(source: &mut Source) -> Option<Self> {
         let offset = source.last_offset();
         let mut links: Vec<LinkId> = source.wants_snapshot().collect();
-        links.retain(|link| source.snapshot_begin(*link, offset).is_ok());
-        (!links.is_empty()).then_some(Self { links, offset })
+        // The views and the whole stream take turns in a circle, so that none starves.
+        let shard_of = |view: Option<Share>| view.map(|view| view.shard);
+        let turn = |view: &Option<Share>| {
+            (
+                shard_of(*view) <= source.last_snapshot_view,
+                shard_of(*view),
+            )
+        };
+        let view = links
+            .iter()
+            .map(|link| source.links[link].view)
+            .min_by_key(turn)?;
+        source.last_snapshot_view = shard_of(view);
+        links.retain(|link| {
+            source.links[link].view == view && source.snapshot_begin(*link, offset).is_ok()
+        });
+        (!links.is_empty()).then_some(Self {
+            links,
+            offset,
+            view,
+        })
+    }
+
+    /// The shard whose keys it is to hold; none for all keys.
+    #[doc(hidden)]
+    pub fn view(&self) -> Option<Share> {
+        self.view
     }
 
     /// Whether no replica takes it any more.

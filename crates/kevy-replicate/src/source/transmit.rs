@@ -11,6 +11,8 @@ use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, p
 const BATCH_BYTES: usize = 64 * 1024;
 /// An entry larger than this is sent as it stands in the backlog, without a copy.
 const COPY_BYTES: usize = 16 * 1024;
+/// The most bytes of entries that are looked through for one batch. A view may keep almost none of them.
+const SCAN_BYTES: usize = 1 << 20;
 
 impl Source {
     /// The next bytes for a connection, at most `room` of them; nothing if there is nothing to send, or no room.
@@ -61,12 +63,12 @@ impl Source {
         if self.links.get(&id).is_some_and(|link| link.members_due) {
             return self.tell_members(id);
         }
-        let unannounced = self
-            .links
-            .get(&id)
-            .is_some_and(|link| matches!(link.state, LinkState::Waiting { announced: false }));
+        let Some(link) = self.links.get(&id) else {
+            return;
+        };
+        let unannounced = matches!(link.state, LinkState::Waiting { announced: false });
         if unannounced {
-            let terms = self.terms(self.last_offset());
+            let terms = self.terms(link.view, self.last_offset());
             self.answer(id, &Answer::Full(terms));
         }
         let (epoch, next_offset) = (self.epoch(), self.next_offset());
@@ -96,8 +98,8 @@ impl Source {
         let Some(link) = self.links.get_mut(&id) else {
             return;
         };
-        let mut batch = BytesMut::new();
-        while link.next <= last && batch.len() < room {
+        let (mut batch, mut scanned) = (BytesMut::new(), 0);
+        while link.next <= last && batch.len() < room && scanned < SCAN_BYTES {
             let Some(entry) = self.backlog.get(link.next) else {
                 // Whoever fell out of the backlog is not live any more.
                 debug_assert!(false, "a live connection lacks an entry");
@@ -115,6 +117,9 @@ impl Source {
                 without_labels(&entry.payload).map(BytesMut::freeze)
             };
             let payload = unlabelled.as_ref().unwrap_or(&entry.payload);
+            let viewed = link.view.map(|view| view.own_entry(payload));
+            let payload = viewed.as_ref().unwrap_or(payload);
+            scanned += entry.payload.len();
             if payload.len() <= COPY_BYTES {
                 push_entry(&mut batch, link.next, entry.epoch, payload);
             } else if batch.is_empty() {

@@ -6,6 +6,7 @@ mod finder;
 mod primary;
 mod publications;
 mod replica;
+mod views;
 
 use crate::world::{World, config, effects};
 use bytes::{Bytes, BytesMut};

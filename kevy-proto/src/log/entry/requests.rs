@@ -69,7 +69,8 @@ impl<'a> Requests<'a> {
     }
 
     /// Hands each request to `run`, with its bytes as they are encoded.
-    pub(super) fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
+    #[doc(hidden)]
+    pub fn walk(&self, mut run: impl FnMut(Args<'_>, &[u8])) {
         let mut reader = Entries { rest: self.bytes };
         let mut spans = Vec::new();
         for _ in 0..self.count {

@@ -2,10 +2,12 @@
 
 use crate::base::Lease;
 use crate::election::ElectionState;
+use crate::exec::ControlMessage;
 use crate::group::Group;
-use crate::replication::{NOREPLICAS, Replication};
+use crate::replication::{LOADING, NOREPLICAS, NodeRole};
 use crate::shard::Shard;
 use crate::store::Admission;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::DiskFault;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
@@ -29,16 +31,15 @@ impl Allowed {
 }
 
 impl Shard {
-    /// What is allowed on these stores, as far as it does not depend on keys. The general path finds the reason for the rest.
+    /// What is allowed, as far as it does not depend on keys. The general path finds the reason for the rest.
     #[inline]
-    pub(in crate::exec) fn allowed(&self, mut stores: impl Iterator<Item = ShardId>) -> Allowed {
+    pub(in crate::exec) fn allowed(&self) -> Allowed {
         if !self.may_refuse() {
             return Allowed::Writes;
         }
         // Behind a stalled log each read is looked at, so that those of unchanged keys need not wait.
-        let is_stalled = self.stores.published_admission().has_log_fault
-            || self.stores.admission_elsewhere().has_log_fault
-            || stores.any(|id| self.stores.watermark(id).hides_abandoned());
+        let is_stalled =
+            self.durability.has_log_fault() || self.stores.watermark().hides_abandoned();
         if is_stalled || self.durability.is_starting() || self.read_refusal().is_some() {
             Allowed::Nothing
         } else if self.write_refusal().is_some() {
@@ -67,19 +68,21 @@ impl Shard {
                 .is_some_and(|feeds| feeds.good_followers(scope) + self.good_replicas() < wanted)
     }
 
+    /// What the node is, as shard 0 has last published it.
+    #[inline]
+    pub(crate) fn role(&self) -> NodeRole {
+        self.shared.streams.role()
+    }
+
     /// Whether this shard's node follows a primary.
     #[inline]
     pub(crate) fn is_replica(&self) -> bool {
-        self.replication
-            .as_deref()
-            .is_some_and(Replication::is_replica)
+        self.role().is_replica()
     }
 
     /// Whether that primary is a Redis or a Valkey.
     pub(crate) fn follows_redis(&self) -> bool {
-        self.replication
-            .as_deref()
-            .is_some_and(Replication::follows_redis)
+        self.role().follows_redis()
     }
 
     /// The same, or it is still loading and may.
@@ -94,29 +97,23 @@ impl Shard {
             self.env.has_scopes() && view.is_some_and(|view| view.members().len() > 1)
         };
         let is_follower = self.is_replica() || self.may_follow_redis() || follows_scopes();
-        if is_follower && (self.env.is_sick() || self.durability.log_fault(&self.env).is_some()) {
+        if is_follower && (self.env.is_sick() || self.durability.has_log_fault()) {
             return Some("its disk is full, failing or hung, or a command is stuck");
         }
-        let is_halted = self
-            .replication
-            .as_deref()
-            .is_some_and(Replication::has_halted_link);
+        let is_halted = self.role().is_halted();
         is_halted.then_some("its link has stopped, as master_link_error in INFO explains")
     }
 
     /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(in crate::exec) fn writes_nothing(&self) -> bool {
-        self.replication
-            .as_deref()
-            .is_some_and(Replication::writes_nothing)
+        self.role().writes_nothing()
     }
 
     /// Why replication refuses reads, or writes, if it does.
     #[inline]
     pub(super) fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
-        let replication = self.replication.as_ref()?;
-        replication.refusal_of_replication(
+        self.shared.streams.refusal(
             &self.env,
             writes,
             self.election
@@ -126,34 +123,31 @@ impl Shard {
     }
 
     pub(super) fn refusal_while_hidden(&self) -> Option<ErrorReply> {
-        let replication = self.replication.as_ref()?;
-        replication.refusal_while_hidden()
+        self.role().is_hidden().then_some(LOADING)
     }
 
     /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
     #[inline]
     fn refusal_when_standalone(&self) -> Option<ErrorReply> {
         (self.env.settings().replication.min_replicas_to_write > 0
-            && self.replication.is_none()
+            && !self.role().streams()
             && !self.durability.is_starting())
         .then_some(NOREPLICAS)
     }
 
-    /// How many replicas of this shard's stream count for `min_replicas_to_write`.
+    /// How many replicas count for `min_replicas_to_write`.
     pub(crate) fn good_replicas(&self) -> usize {
-        let replication = self.replication.as_deref();
-        replication.map_or(0, |replication| replication.good_replicas(&self.env))
+        self.shared.streams.good_replicas()
     }
 
-    /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its
-    /// store, and what such units wrote is in the log.
+    /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its store.
     pub(crate) fn publish_admission(&mut self) {
+        if self.env.id() == ShardId(0) {
+            self.publish_node_state();
+        }
         let admission = self.own_admission();
         if admission == *self.stores.published_admission() {
             return;
-        }
-        if admission.writes.is_some() {
-            self.exec.renames.cancel();
         }
         // Batches are admitted under the permit, and units once they have their latches.
         self.take_permit();
@@ -167,13 +161,56 @@ impl Shard {
 
     /// As [`Shard::publish_admission`], after a change that may also stop or resume expiry.
     pub(crate) fn publish_state(&mut self) {
+        self.publish_admission();
         if self.is_replica() || self.follows_redis() {
             self.stores
                 .redis_feed()
                 .close("this server is no primary any more");
         }
+        if self.write_refusal().is_some() {
+            self.exec.renames.cancel();
+        }
+        if self.role().streams() {
+            self.stores.effects().want_labels();
+        }
+        self.metrics.stats().mark_stale();
         self.restore_expiry_mode();
-        self.publish_admission();
+    }
+
+    /// On shard 0: publishes the role, and tells the other shards if their keys have to stop or resume expiring.
+    fn publish_node_state(&mut self) {
+        if let Some(replication) = &mut self.replication {
+            replication.publish_role(&self.env);
+        }
+        let role = self.role();
+        let state = (
+            role.streams(),
+            role.writes_nothing() || self.durability.has_log_fault(),
+        );
+        if std::mem::replace(&mut self.exec.node_state, state) == state {
+            return;
+        }
+        if role.writes_nothing() {
+            // A replica must not log the removal of an expired key, so this cannot wait for the other shards.
+            self.latch_all();
+            for id in self.env.all_shards() {
+                self.stores
+                    .get(id)
+                    .keyspace
+                    .set_expiry_mode(ExpiryMode::Hide);
+            }
+            self.stores.release();
+        }
+        self.broadcast_control(ControlMessage::StateChanged);
+    }
+
+    /// The error for clients, if the log has no room.
+    pub(in crate::exec) fn full_disk(&self) -> Option<ErrorReply> {
+        self.durability
+            .log_fault()
+            .filter(DiskFault::is_lack_of_room)
+            .as_ref()
+            .map(misconf)
     }
 
     /// Refuses all commands on keys for good.
@@ -189,20 +226,19 @@ impl Shard {
         self.stores.set_admission(&mut self.env, admission);
     }
 
+    /// Shard 0 speaks for the node's role and its log, and each shard for itself.
     fn own_admission(&self) -> Admission {
+        let is_first = self.env.id() == ShardId(0);
         Admission {
-            writes: self.own_write_refusal(),
-            reads: self
-                .refusal_when_stopped()
-                .or_else(|| self.refusal_while_hidden()),
+            writes: if is_first {
+                self.own_write_refusal()
+            } else {
+                self.refusal_when_stopped()
+            },
+            reads: (self.refusal_when_stopped())
+                .or_else(|| is_first.then(|| self.refusal_while_hidden())?),
             is_closed: self.durability.is_starting() || self.stores.is_store_claimed(),
-            is_congested: self.durability.is_log_congested(),
-            full_disk: self
-                .durability
-                .log_fault(&self.env)
-                .filter(|fault| fault.is_lack_of_room())
-                .map(misconf),
-            has_log_fault: self.durability.log_fault(&self.env).is_some(),
+            is_congested: self.durability.is_walk_congested(),
         }
     }
 
@@ -229,11 +265,11 @@ impl Shard {
         if let Some(error) = self.refusal_of_replication(true) {
             return Some(error);
         }
-        match self.durability.log_fault(&self.env) {
+        match self.durability.log_fault() {
             Some(_) if self.env.is_mutant(crate::base::Mutation::WrongRefusal) => {
                 Some(ErrorReply::Syntax)
             }
-            Some(fault) => Some(misconf(fault)),
+            Some(fault) => Some(misconf(&fault)),
             None => self
                 .refusal_when_stopped()
                 .or_else(|| self.refusal_when_standalone())
@@ -260,8 +296,9 @@ impl Shard {
             self.stores.published_admission(),
             self.stores.admission_elsewhere(),
         );
-        // Only replication refuses by the clock; all else is published when it changes, and refuses writes at least.
-        self.replication.is_some()
+        // Replication refuses by the clock, and any shard may find the log failing. All else is published, and refuses writes at least.
+        self.role().streams()
+            || self.durability.has_log_fault()
             || self.durability.is_starting()
             || self.env.settings().replication.min_replicas_to_write > 0
             || own.writes.is_some()

@@ -22,7 +22,7 @@ impl Shard {
     /// What `maxmemory` counts for keys of so many bytes.
     #[inline]
     pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
-        let logs = self.shards() * u16::from(self.durability.has_log());
+        let logs = u16::from(self.durability.has_log());
         dataset_bytes + allowance_bytes(dataset_bytes, logs)
     }
 

@@ -69,8 +69,10 @@ impl Shard {
 
     /// Lets this shard's store treat expired keys as [`Shard::expiry_mode`] says.
     pub(in crate::exec) fn restore_expiry_mode(&mut self) {
+        // Shard 0 hides expired keys under the latch once it has published a new role, and that must not be undone.
+        self.own_store();
         let mode = self.expiry_mode();
-        self.own_store().keyspace.set_expiry_mode(mode);
+        self.stores.own().keyspace.set_expiry_mode(mode);
     }
 
     /// What happens to keys whose time has come, when nothing special is going on.
@@ -80,7 +82,7 @@ impl Shard {
         if self.durability.is_starting()
             || self.clients.has_pause()
             || self.writes_nothing()
-            || self.durability.log_fault(&self.env).is_some()
+            || self.durability.has_log_fault()
         {
             ExpiryMode::Hide
         } else {

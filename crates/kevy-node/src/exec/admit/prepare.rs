@@ -137,9 +137,6 @@ impl Shard {
         {
             self.scripts.learn_ahead(command, args);
         }
-        if may_write(command) {
-            self.want_preceding(session);
-        }
         if !self.want_planned(reach, command, args) {
             if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
                 self.note_contended_script();
@@ -169,15 +166,6 @@ impl Shard {
             self.acquire_all()?;
         }
         Ok(Next::Unit)
-    }
-
-    #[inline]
-    fn want_preceding(&mut self, session: &Session) {
-        if self.shards() > 1 {
-            let mut wanted = std::mem::take(&mut self.exec.unit.wanted);
-            wanted.extend(self.preceding_stores(session));
-            self.exec.unit.wanted = wanted;
-        }
     }
 
     /// As [`Shard::may_be_slow_on`], for the planned command.
@@ -265,7 +253,6 @@ impl Shard {
             .iter()
             .map(|key| self.env.map().owner_of_key(&key.key));
         self.exec.unit.wanted.extend(watched);
-        self.want_preceding(session);
         let mut is_known = true;
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             is_known &= match self.commands.found(queued.index).handler {

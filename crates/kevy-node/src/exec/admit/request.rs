@@ -40,7 +40,7 @@ impl Shard {
         if !session.is_sentinel && self.durability.is_starting() {
             self.admit_while_loading(found.handler.flags())?;
         }
-        if !session.is_sentinel && self.replication.is_some() {
+        if !session.is_sentinel && self.role().streams() {
             if let Some(redirection) = self.redirection_to_primary(session, found, args) {
                 if found.handler.kind() == Kind::Exec {
                     self.discard(session);
@@ -114,7 +114,7 @@ impl Shard {
         if flags.contains(Flags::LOADING) {
             return Ok(());
         }
-        if self.durability.startup_fault(&self.env).is_none() {
+        if self.durability.startup_fault().is_none() {
             return Err(LOADING);
         }
         let needs_log = flags.contains(Flags::WRITE)

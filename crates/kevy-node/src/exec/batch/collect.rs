@@ -101,14 +101,11 @@ impl Shard {
             };
         }
         window.clear();
-        let needs_group = collector.writes
+        let needs_pin = collector.writes
             && self.durability.has_log()
             && !self.env.is_mutant(Mutation::UngroupedPipeline)
             && kind == Kind::Ordered;
-        if needs_group {
-            collector.group_with(self.preceding_stores(session));
-        }
-        collector.tie_parts(needs_group);
+        collector.tie_parts(needs_pin);
         self.exec.batches.open = Some(collector.finish(&input[start..end]));
         if !is_mutant {
             session.state = State::Blocked;
@@ -410,36 +407,22 @@ impl Collector<'_> {
     fn end_unit(&mut self) {
         let is_wide = self.unit_stores.len() > 1;
         self.pipeline.wide_units += u64::from(is_wide);
-        let needs_group = std::mem::take(&mut self.unit_writes) && is_wide;
+        let needs_pin = std::mem::take(&mut self.unit_writes) && is_wide;
         while let Some(store) = self.unit_stores.pop() {
             let part = self.part(store);
             part.has_shares = true;
-            part.needs_group |= needs_group;
-        }
-    }
-
-    /// The pipeline writes: a crash must keep all of it or none, and only with what its session has seen in the `preceding` stores.
-    fn group_with(&mut self, preceding: impl Iterator<Item = ShardId>) {
-        for store in preceding {
-            if self
-                .pipeline
-                .cursors
-                .iter()
-                .all(|(known, _)| *known != store)
-            {
-                self.add_caller(store);
-            }
+            part.needs_pin |= needs_pin;
         }
     }
 
     /// Makes the parts of a pipeline with several stores depend on each other. If one were refused behind a slow script while the
     /// others ran, the pipeline would have holes.
-    fn tie_parts(&mut self, needs_group: bool) {
+    fn tie_parts(&mut self, needs_pin: bool) {
         if self.pipeline.cursors.len() > 1 {
             for at in 0..self.pipeline.cursors.len() {
                 let part = self.part(self.pipeline.cursors[at].0);
                 part.has_shares = true;
-                part.needs_group |= needs_group;
+                part.needs_pin |= needs_pin;
             }
         }
     }

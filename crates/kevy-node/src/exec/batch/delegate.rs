@@ -73,11 +73,6 @@ impl Shard {
         (batch.missing, batch.recall) = (1, Some(Arc::default()));
         (part.stamp.sender, part.stamp.batch) = (self.env.id(), place);
         (part.stamp.input, part.stamp.recall) = (batch.input.clone(), batch.recall.clone());
-        for seen in [&session.dependencies, &session.gated] {
-            if self.stores.unsettled(seen).next().is_some() {
-                part.replies.dependencies.merge_commits(seen);
-            }
-        }
         self.exec.batches.submitted[place] = Some(batch);
         self.metrics.stats().batches += 1;
         self.send(RUNNER, Message::Dispatch(Pipelines(part)));
@@ -124,10 +119,6 @@ impl Shard {
             let args = Args::new(&part.stamp.input, &spans);
             let command = self.commands.found(step.index.into()).on_keys();
             self.exec.unit.wanted.clear();
-            self.exec
-                .unit
-                .wanted
-                .extend(self.stores.unsettled(&replies.dependencies));
             if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
                 break;
             }
@@ -151,7 +142,7 @@ impl Shard {
             && self.acquire_all().is_ok()
             && self.begin_unit()
             && self.admits_batches()
-            && self.allowed(self.env.all_shards()) == Allowed::Writes
+            && self.allowed() == Allowed::Writes
             && self.admit_keys(command, args).is_ok()
             && self.foresee_renames(database, command, args).is_empty()
     }

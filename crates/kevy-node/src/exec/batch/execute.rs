@@ -1,8 +1,7 @@
 //! Runs the parts that are queued for a latched store, and returns them to their senders.
 
 use super::Pipelines;
-use super::cut::Cut;
-use super::part::{Caller, Part, Replies, Share, Step, fetch};
+use super::part::{Caller, Chore, Part, Replies, Share, Step, fetch};
 use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::exec::parse::command_table::Class;
@@ -72,10 +71,10 @@ impl Shard {
             let Some(mut part) = next else {
                 break;
             };
-            if let Some(cut) = part.cut {
-                match cut {
-                    Cut::Streams(number) => self.stores.commit_cut(id, number),
-                    Cut::RedisFeed => self.stores.cut_for_redis(&mut self.env, id),
+            if let Some(chore) = part.chore.take() {
+                match chore {
+                    Chore::Cut => self.stores.cut_for_redis(&mut self.env, id),
+                    Chore::Replay(replay) => self.run_replay(id, &replay),
                 }
                 continue;
             }
@@ -135,9 +134,9 @@ impl Shard {
         self.exec.batches.spans = progress.spans;
         self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
+        // An abandoned part keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
         if !replies.is_abandoned {
-            let group = part.stamp.group.filter(|_| part.needs_group);
-            replies.dependencies = self.end_part(id, group);
+            replies.dependencies = self.end_part(id, part.pinned());
             self.complete_records(part);
         }
         part.replies = replies;
@@ -314,6 +313,9 @@ impl Shard {
             {
                 for step in &part.steps {
                     self.refuse_step(*step, error, &mut part.replies);
+                }
+                if let Some(epoch) = part.pinned() {
+                    self.stores.unpin(epoch);
                 }
                 self.complete_records(&part);
                 self.return_part(part);

@@ -16,6 +16,7 @@ mod delegate;
 mod execute;
 mod part;
 mod queues;
+mod replay;
 mod select;
 mod submit;
 
@@ -34,6 +35,8 @@ use kevy_proto::resp::Span;
 use kevy_proto::time::Instant;
 use kevy_scope::ScopeIndex;
 use part::Part;
+pub(crate) use replay::ReplayFaults;
+pub(crate) use replay::{Sorter, Target};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -277,11 +280,11 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        // Writes gain by sharing a commit group. Reads would only wait.
+        // Writes gain by sharing a frame. Reads would only wait.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering
-                    || (batches.expects_more && open.parts().any(|part| part.needs_group)))
+                    || (batches.expects_more && open.parts().any(|part| part.needs_pin)))
         };
         let is_due = batches
             .open

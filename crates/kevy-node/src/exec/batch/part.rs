@@ -1,6 +1,6 @@
 //! One store's share of a batch: what to run there, and later the replies.
 
-use super::cut::Cut;
+use super::replay::Replay;
 use super::select::LONGEST_REQUEST_BYTES;
 use crate::clients::Selection;
 use crate::store::Dependencies;
@@ -22,8 +22,8 @@ const KEPT_BYTES: usize = 256 * 1024;
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
-    /// It has no steps and no sender, and only marks this cut.
-    pub(super) cut: Option<Cut>,
+    /// It has no steps and no sender, and only does this.
+    pub(super) chore: Option<Chore>,
     /// The arguments of all steps, in order.
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
@@ -37,9 +37,17 @@ pub(crate) struct Part {
     pub(super) writes: bool,
     /// Other parts count on it, so it cannot be refused.
     pub(super) has_shares: bool,
-    /// A pipeline of it writes and has several stores.
-    pub(super) needs_group: bool,
+    /// A pipeline of it writes and has several stores, whose parts must commit in one epoch.
+    pub(super) needs_pin: bool,
     pub(super) replies: Replies,
+}
+
+/// What a part does that no client has asked for.
+#[derive(Debug)]
+pub(super) enum Chore {
+    /// It marks a cut for the replicas of Redis.
+    Cut,
+    Replay(Box<Replay>),
 }
 
 /// What is decided once for a batch.
@@ -51,7 +59,8 @@ pub(super) struct Stamp {
     /// The requests, as they arrived.
     pub(super) input: Bytes,
     pub(super) unix: UnixMillis,
-    pub(super) group: Option<u64>,
+    /// The epoch that is pinned for the parts that need one.
+    pub(super) epoch: Option<u64>,
     /// As [`Dependencies::view`].
     pub(super) view: Option<u64>,
     /// The records that are reserved for it in the feeds of scopes.
@@ -155,6 +164,21 @@ pub(super) struct Replies {
 }
 
 impl Part {
+    pub(super) fn for_chore(store: ShardId, chore: Chore) -> Box<Self> {
+        Box::new(Self {
+            store,
+            chore: Some(chore),
+            has_shares: true,
+            ..Self::default()
+        })
+    }
+
+    /// The epoch that is pinned until it has committed.
+    #[inline]
+    pub(super) fn pinned(&self) -> Option<u64> {
+        self.stamp.epoch.filter(|_| self.needs_pin)
+    }
+
     /// About how long it takes, in lookups.
     pub(super) fn cost(&self) -> usize {
         self.steps.len() + self.extra_cost
@@ -182,7 +206,7 @@ impl Part {
         self.callers.clear();
         (self.extra_replies, self.extra_cost) = (0, 0);
         self.is_slow = false;
-        (self.writes, self.has_shares, self.needs_group) = (false, false, false);
+        (self.writes, self.has_shares, self.needs_pin) = (false, false, false);
         let Replies {
             mut bytes,
             mut ends,
@@ -209,5 +233,13 @@ pub(super) fn fetch<T: Copy>(items: &[T]) {
     const LINE_BYTES: usize = 64;
     for item in items.iter().step_by(LINE_BYTES / size_of::<T>()) {
         std::hint::black_box(*item);
+    }
+}
+
+impl super::Queues {
+    /// The earliest epoch that a queued part of a latched store has pinned.
+    #[inline]
+    pub(in crate::exec) fn first_pinned(&self, store: ShardId) -> Option<u64> {
+        (self.len(store) > 0).then(|| self.find(store, |part| part.pinned()))?
     }
 }

@@ -93,6 +93,11 @@ impl<T> Queues<T> {
         Some(part)
     }
 
+    /// What `look` returns for the oldest part for which it returns anything.
+    pub(super) fn find<R>(&self, store: ShardId, look: impl FnMut(&T) -> Option<R>) -> Option<R> {
+        self.lock(store).iter().find_map(look)
+    }
+
     fn lock(&self, store: ShardId) -> MutexGuard<'_, VecDeque<T>> {
         // A panic ends the process.
         let parts = self.0[store.index()].parts.lock();

@@ -100,7 +100,7 @@ impl Shard {
         window: &mut Window,
         input: &[u8],
     ) -> usize {
-        let allowed = self.allowed(self.env.all_shards());
+        let allowed = self.allowed();
         let checks_keys = matches!(session.peer.door, Door::Shard(_))
             || self.env.has_scopes()
             || self.stores.ordered_slots().any();

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 /// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
-const OWNER_COST: usize = 48;
+pub(super) const OWNER_COST: usize = 48;
 /// The same for an owner that accepts no connections, and so has nothing else to do.
 const COMPUTE_ONLY_COST: usize = 8;
 /// How much memory a byte of requests is taken to need.
@@ -55,8 +55,7 @@ impl Shard {
             self.has_room_for(GROWTH_PER_BYTE * batch.input.len() as u64)
                 || self.may_evict_in_parts()
         };
-        self.allowed(batch.stores.iter().copied())
-            .includes(writers > 0)
+        self.allowed().includes(writers > 0)
             && self.admits_batches()
             && (!batch.grows || has_room())
             && batch
@@ -79,19 +78,17 @@ impl Shard {
         let slots = self.stores.ordered_slots();
         let is_awaited = |key| slots.contains(slot_of(key));
         self.shared.queues.len(part.store) < QUEUED_PARTS
-            // The other logs of a commit group would wait for a stalled store.
-            && !(part.needs_group && self.stores.is_stalled(part.store))
+            // Its pinned epoch would make all writes wait for a stalled store.
+            && !(part.needs_pin && self.stores.is_stalled(part.store))
             && !(part.writes && slots.any() && part.keys(input).any(is_awaited))
     }
 
     fn enqueue(&mut self, mut batch: Batch) {
         let stores =
             |is_chosen: fn(&&Part) -> bool| batch.parts().filter(is_chosen).map(|part| part.store);
-        let participants: Vec<_> = stores(|part| part.needs_group).collect();
+        let pins = stores(|part| part.needs_pin).count() as u64;
         let writers: SmallVec<[_; 8]> = stores(|part| part.writes).collect();
-        let is_group =
-            !participants.is_empty() && self.durability.has_log() && !self.breaks_order();
-        let group = is_group.then(|| self.stores.ledger().add_sealed(participants));
+        let is_pinned = pins > 0 && self.durability.has_log() && !self.breaks_order();
         let view = self.leased_view();
         let place = self.exec.batches.free_place();
         let parts = &mut batch.parts;
@@ -101,7 +98,7 @@ impl Shard {
                 batch: place,
                 input: batch.input.clone(),
                 unix: self.stores.time(),
-                group,
+                epoch: is_pinned.then(|| self.stores.lanes().pin(pins)),
                 view,
                 records: self.stores.reserve_for_followers(&batch.scopes, &writers),
                 recall: None,

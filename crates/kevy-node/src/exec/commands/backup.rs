@@ -8,7 +8,6 @@ use crate::base::Door;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
 use crate::group::Group;
-use crate::replication::Replication;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::command::{Flags, Kind};
@@ -211,10 +210,7 @@ impl Shard {
 
     /// Nothing in a file would tell that it lacks the writes of hours. `kevy backup` recognizes this error by the name of its flag.
     fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
-        let is_link_down = self
-            .replication
-            .as_deref()
-            .is_some_and(Replication::is_link_down);
+        let is_link_down = self.role().is_link_down();
         let reason = self
             .follower_fault()
             .or(is_link_down.then_some("its link to the primary is down"))
@@ -259,9 +255,7 @@ impl Shard {
 
     /// The backup of a replica that has no data yet would pass for that of an empty primary.
     fn awaits_first_copy(&mut self) -> bool {
-        self.replication
-            .as_deref()
-            .is_some_and(Replication::was_never_current)
+        self.role().was_never_current()
             && self
                 .env
                 .all_shards()

@@ -216,7 +216,7 @@ impl Shard {
             self.clients.bound_requests(&self.env);
             self.clients.count_all_memory(&self.env);
         }
-        if let Some(log) = self.durability.log_mut() {
+        if let Some(mut log) = self.durability.own_log() {
             log.set_policy(self.env.settings().persistence.appendfsync);
         }
         if let Some(replication) = &mut self.replication {

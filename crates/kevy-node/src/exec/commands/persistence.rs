@@ -24,7 +24,7 @@ const SAVING: NodeCommand = NodeCommand {
 pub(super) const COMMANDS: &[NodeCommand] = &[
     NodeCommand {
         name: "save",
-        summary: "Writes a snapshot of every shard, or without a log the RDB file, and replies once they are complete; others are served meanwhile.",
+        summary: "Writes a snapshot, or without a log the RDB file, and replies once it is complete; others are served meanwhile.",
         run: save,
         ..SAVING
     },
@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             .with(Flags::NOSCRIPT)
             .with(Flags::NO_ASYNC_LOADING),
         complexity: "O(1)",
-        summary: "Begins a snapshot of every shard, or without a log the RDB file.",
+        summary: "Begins a snapshot, or without a log the RDB file.",
         run: background_save,
         ..SAVING
     },
@@ -135,7 +135,6 @@ fn rewrite(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) ->
 
 fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     let finish = Finish::new(|shard, _, answers, reply| {
-        // Complete is what is complete everywhere.
         let reports = answers.into_iter().filter_map(Answer::save_report);
         let seconds = reports.map(|report| report.last_save_seconds).min();
         let without_log = shard

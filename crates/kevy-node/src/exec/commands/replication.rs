@@ -107,40 +107,40 @@ const CHANGES: Flags = Flags::ADMIN
     .with(Flags::STALE)
     .with(Flags::NO_ASYNC_LOADING);
 
-/// Reports of all shards, in the order of their numbers.
-pub(super) fn reports(answers: Vec<Answer>) -> Vec<ReplicationReport> {
+/// The report of shard 0, which speaks for the node.
+pub(super) fn report(answers: Vec<Answer>) -> ReplicationReport {
     answers
         .into_iter()
-        .filter_map(Answer::replication_report)
-        .collect()
+        .find_map(Answer::replication_report)
+        .unwrap_or_default()
 }
 
-/// A replica as the streams of all shards have it.
+/// A replica, over all of its connections. Only a reader of the shards' views has several.
 pub(super) struct Together {
     /// Where it is, and the port of its clients.
     pub(super) address: (String, u16),
-    /// The least that any shard says.
+    /// That of its connection which is least far.
     pub(super) state: &'static str,
-    /// Entries that it has applied, of all shards.
+    /// The last entry that it has applied.
     pub(super) offset: u64,
     /// For how long it has said nothing.
     pub(super) lag: Duration,
 }
 
 /// The connected replicas, by name.
-pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<String, Together> {
+pub(super) fn replicas_together(report: &ReplicationReport) -> BTreeMap<String, Together> {
     let mut together: BTreeMap<String, Together> = BTreeMap::new();
-    let replicas = reports.iter().flat_map(|report| &report.replicas);
+    let replicas = report.replicas.iter();
     for replica in replicas.filter(|replica| !replica.peer.is_empty()) {
         let known = together
             .entry(replica.id.clone())
             .or_insert_with(|| Together {
                 address: address_of(replica),
                 state: replica.state,
-                offset: 0,
+                offset: replica.offset,
                 lag: Duration::ZERO,
             });
-        known.offset += replica.offset;
+        known.offset = known.offset.min(replica.offset);
         known.lag = known.lag.max(replica.lag.unwrap_or_default());
         if replica.state != "online" {
             known.state = replica.state;
@@ -149,14 +149,15 @@ pub(super) fn replicas_together(reports: &[ReplicationReport]) -> BTreeMap<Strin
     together
 }
 
-/// `CLIENT KILL TYPE replica | master`. Nodes are counted, not their connections, of which each shard has one.
+/// `CLIENT KILL TYPE replica | master`.
 pub(super) fn cut_links(side: Side) -> Outcome {
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let reports = reports(answers);
-        let is_linked = |report: &ReplicationReport| matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
+        let report = report(answers);
+        let is_linked =
+            matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
         let count = match side {
-            Side::Replicas => replicas_together(&reports).len() + shard.redis_replicas().len(),
-            Side::Primary => reports.iter().any(is_linked).into(),
+            Side::Replicas => replicas_together(&report).len() + shard.redis_replicas().len(),
+            Side::Primary => is_linked.into(),
         };
         if count > 0 {
             // Every shard gets this before the client's next question.
@@ -178,26 +179,20 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         return Ok(Outcome::Replied);
     }
     let finish = Finish::new(|shard, _, answers, reply| {
-        let reports = reports(answers);
-        let offset_of = |report: &ReplicationReport| match &report.standing {
-            Standing::Replica { link, .. } => link.offset,
-            Standing::Alone | Standing::Primary => report.offset,
-        };
-        let offset = shard
-            .offset_for_redis()
-            .unwrap_or_else(|| reports.iter().map(offset_of).sum());
-        match reports.first().map(|report| &report.standing) {
-            Some(standing @ Standing::Replica { .. }) => {
+        let report = report(answers);
+        let offset = shard.offset_for_redis().unwrap_or(report.offset);
+        match &report.standing {
+            standing @ Standing::Replica { link, .. } => {
                 let (host, port) = standing.primary().unwrap_or_default();
                 reply.array(5);
                 reply.bulk(b"slave");
                 reply.bulk(host.as_bytes());
                 reply.integer(i64::from(port));
-                reply.bulk(worst_state(&reports).as_bytes());
+                reply.bulk(link.state.as_bytes());
                 reply.integer(offset.cast_signed());
             }
-            Some(Standing::Alone | Standing::Primary) | None => {
-                let of_kevy = replicas_together(&reports)
+            Standing::Alone | Standing::Primary => {
+                let of_kevy = replicas_together(&report)
                     .into_values()
                     .map(|of| (of.address, of.offset));
                 let of_redis = shard
@@ -219,16 +214,6 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         }
     });
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
-}
-
-/// The state of a replica is that of its shard which is least far.
-fn worst_state(reports: &[ReplicationReport]) -> &'static str {
-    let order = ["connect", "connecting", "handshake", "sync", "connected"];
-    let states = reports.iter().filter_map(|report| match &report.standing {
-        Standing::Replica { link, .. } => order.iter().position(|state| *state == link.state),
-        Standing::Alone | Standing::Primary => None,
-    });
-    order[states.min().unwrap_or(0)]
 }
 
 // ---- waiting ---------------------------------------------------------------------------------------------------------
@@ -270,10 +255,10 @@ fn wait(
         return Ok(Outcome::Replied);
     }
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
-        return Ok(count_at_least(0, written, None));
+        return Ok(count_at_count(0, written, None));
     };
     let until = until(shard, timeout);
-    Ok(count_at_least(replicas, written, until))
+    Ok(count_at_count(replicas, written, until))
 }
 
 /// How far the scopes that a session has written are now; nothing on a node without scopes.
@@ -291,16 +276,10 @@ fn followers_with(shard: &Shard, written: &Written, durably: bool) -> usize {
     feeds.map_or(0, |feeds| feeds.followers_with(written, durably))
 }
 
-fn count_at_least(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
+fn count_at_count(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
     let question = Box::new((ReplicaQuestion::Applied(replicas), written.clone()));
     let finish = Finish::new(move |shard, _, answers, reply| {
-        // Only who has everything on all shards has everything.
-        let having = answers.into_iter().map(Answer::keys);
-        let common = having.reduce(|mut common, having| {
-            common.retain(|name| having.contains(name));
-            common
-        });
-        let replicas = common.map_or(0, |common| common.len());
+        let replicas: usize = answers.into_iter().map(|having| having.keys().len()).sum();
         reply.length(replicas + followers_with(shard, &written, false));
     });
     Outcome::Ask(Query::AwaitFollowers(question, until), finish)
@@ -346,14 +325,11 @@ fn wait_for_log(
     let written = written_by(shard, session);
     let question = Box::new((ReplicaQuestion::Durable { here, replicas }, written.clone()));
     let finish = Finish::new(move |shard, _, answers, reply| {
-        let counts: Vec<Vec<usize>> = answers.into_iter().map(Answer::counts).collect();
-        let least = |at: usize| {
-            let counts = counts.iter().filter_map(|counts| counts.get(at));
-            counts.min().copied().unwrap_or(0)
-        };
+        let counts: Vec<usize> = answers.into_iter().flat_map(Answer::counts).collect();
+        let count = |at: usize| counts.get(at).copied().unwrap_or(0);
         reply.array(2);
-        reply.length(least(0));
-        reply.length(least(1) + followers_with(shard, &written, true));
+        reply.length(count(0));
+        reply.length(count(1) + followers_with(shard, &written, true));
     });
     Ok(Outcome::Ask(
         Query::AwaitFollowers(question, until(shard, timeout)),
@@ -364,10 +340,10 @@ fn wait_for_log(
 /// `REPL.TOKEN`.
 fn token(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     let finish = Finish::new(|_, _, answers, reply| {
-        let reports = reports(answers);
-        match reports.first().and_then(|report| report.branch) {
+        let report = report(answers);
+        match report.branch {
             Some(branch) => {
-                let offsets = reports.iter().map(|report| report.offset).collect();
+                let offsets = vec![report.offset];
                 reply.bulk(Token { branch, offsets }.to_string().as_bytes());
             }
             None => reply.error(&ErrorReply::text(
@@ -385,7 +361,7 @@ fn wait_for_token(
     args: Args<'_>,
     _: &mut BytesMut,
 ) -> Answered {
-    let token = Token::parse(args.at(1)).and_then(|token| token.for_shards(&shard.env));
+    let token = Token::parse(args.at(1)).filter(|token| token.offsets.len() == 1);
     let Some(token) = token else {
         return Err(ErrorReply::text(
             "ERR invalid token: use one from REPL.TOKEN on this node's primary",
@@ -403,12 +379,11 @@ fn wait_for_token(
             "ERR REPL.WAIT is not allowed in transactions",
         ));
     }
-    let finish = Finish::new(|shard, _, answers, reply| {
-        let all = answers.into_iter().map(Answer::counts);
-        if all.into_iter().all(|counts| counts == [1]) {
-            reply.ok();
-        } else {
-            reply.error(&shard.misdirected());
+    let finish = Finish::new(|_, _, answers, reply| {
+        // Shard 0 names the writer if the token was not reached.
+        match answers.into_iter().find_map(Answer::failure) {
+            Some(error) => reply.error(&error),
+            None => reply.ok(),
         }
     });
     let until = until(shard, timeout);
@@ -433,20 +408,20 @@ impl Shard {
 
     /// Whether a shutdown may have somebody to wait for. Once true, it stays so.
     pub(crate) fn may_have_replicas(&self) -> bool {
-        self.replication.is_some() || self.stores.redis_feed().generation() > 0
+        self.role().streams() || self.stores.redis_feed().generation() > 0
     }
 
     /// The end of their stream, if this server has no other.
     pub(super) fn offset_for_redis(&self) -> Option<u64> {
         let open = self.stores.redis_feed().lock_current();
-        open.filter(|_| self.replication.is_none())
+        open.filter(|_| !self.role().streams())
             .map(|open| open.feed.kept().end)
     }
 
     /// The offset that is shown for a replica of Redis beside this server's `own`. Monitoring takes the difference for the lag, so
     /// where `own` counts entries of kevy's streams, the replica's place in its own stream of bytes is of no use.
     pub(super) fn offset_of_redis(&self, replica: &ReplicaReport, own: u64) -> u64 {
-        if self.replication.is_some() {
+        if self.role().streams() {
             own.saturating_sub(replica.lag_bytes)
         } else {
             replica.offset
@@ -454,7 +429,7 @@ impl Shard {
     }
 
     /// Where writes go.
-    fn misdirected(&self) -> ErrorReply {
+    pub(crate) fn misdirected(&self) -> ErrorReply {
         let standing = self.replication_report().standing;
         let text = match &standing {
             Standing::Replica { .. } => match standing.primary() {

@@ -44,11 +44,11 @@ pub enum Message {
     Granted(TransactionId, Lent),
     /// End the claim.
     Release(TransactionId),
-    /// What my log tells about transactions over several shards.
+    #[doc(hidden)]
     Surveyed(Box<Survey>),
-    /// I have made durable what was decided about earlier transactions, and can serve.
+    /// From shard 0: the data is loaded, and the log is open.
     Opened,
-    /// I know that everybody can serve.
+    /// The sender knows that.
     Ready,
     /// Something about the shard itself, for the control plane.
     Ask(TransactionId, Query),
@@ -71,9 +71,9 @@ pub enum Message {
     /// Nobody waits for the answer to a question any more that replicas are to answer.
     StopAsking(TransactionId),
 
-    /// How far is your stream? For this shard's snapshot, or publications, of this number; `SoFar` answers it.
+    #[doc(hidden)]
     HowFar(ShardId, u64),
-    /// So far.
+    #[doc(hidden)]
     SoFar(u64, u64),
     /// Something about a shutdown or a failover.
     Control(Box<Control>),
@@ -82,7 +82,7 @@ pub enum Message {
     /// The sender has no sessions left: it needs nobody any more.
     Goodbye,
 
-    // No shard sends the rest. They are kept for programs written against earlier releases.
+    // No shard sends the rest, nor the hidden ones above. They are kept for programs written against earlier releases.
     #[doc(hidden)]
     Requests(Box<Batch>),
     #[doc(hidden)]
@@ -160,7 +160,11 @@ impl Message {
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,
             Self::Control(control) => matches!(
                 control.0,
-                ControlMessage::DisconnectClients | ControlMessage::HoldWrites
+                ControlMessage::DisconnectClients
+                    | ControlMessage::HoldWrites
+                    | ControlMessage::Hold(_)
+                    | ControlMessage::ReleaseClients
+                    | ControlMessage::Demoted
             ),
             Self::FromNode(message) => matches!(**message, ShardMessage::Deposed { .. }),
             _ => false,

@@ -32,8 +32,17 @@ pub(crate) enum ControlMessage {
     /// Let clients' writes wait for a handover; `WritesHeld` answers.
     HoldWrites,
     WritesHeld,
-    /// Another member has become the primary in this one's place, or this one has.
+    /// Begin or end such a wait.
+    Hold(bool),
+    /// A handover has ended: end the wait, and disconnect the clients.
+    ReleaseClients,
+    /// To shard 0: another member has become the primary in this one's place, or this one has.
+    NoteNewPrimary,
     DisconnectClients,
+    /// The node's role or the health of its log has changed.
+    StateChanged,
+    /// The node follows a primary: nobody waits for keys to write any more.
+    Demoted,
     /// The other members are to get the function libraries.
     LibrariesChanged,
     /// Read your connections once more; `BarrierPassed` answers.
@@ -58,8 +67,6 @@ pub(crate) enum ControlRequest {
     Keep(KeepRequest),
     /// A replica asks for a stream over the port of the clients.
     AdmitReplica,
-    /// Shard 0 has admitted it. This one is for every shard.
-    BeginStream,
 }
 
 /// What shard 0 is to do with the data directory.

@@ -122,6 +122,13 @@ impl From<Reply> for Answer {
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
+impl Query {
+    /// Whether it waits for the log or the stream, which only shard 0 is asked for.
+    pub(crate) fn is_for_stream(&self) -> bool {
+        matches!(self, Self::AwaitReplicas(..) | Self::AwaitFollowers(..))
+    }
+}
+
 impl Answer {
     /// The keys it names.
     pub fn keys(self) -> Vec<Vec<u8>> {

@@ -61,7 +61,7 @@ impl Shard {
         query: Query,
         finish: Finish,
     ) {
-        if matches!(query, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) {
+        if query.is_for_stream() {
             self.clients.count_as_blocked(session);
         }
         self.begin_question(session, Question::Query(query), finish);
@@ -135,6 +135,9 @@ impl Shard {
         };
         let id = self.env.new_transaction_id();
         match &asking.question {
+            Question::Query(query) if query.is_for_stream() => {
+                self.send(ShardId(0), Message::Ask(id, query.clone()))
+            }
             Question::Query(query) => {
                 self.broadcast(|| Message::Ask(id, query.clone()));
             }
@@ -149,7 +152,9 @@ impl Shard {
             return;
         };
         pending.answers.insert(from, answer);
-        if pending.answers.len() < usize::from(self.shards()) {
+        let asked = pending.questions.front().map(|asking| &asking.question);
+        let is_for_all = !matches!(asked, Some(Question::Query(query)) if query.is_for_stream());
+        if is_for_all && pending.answers.len() < usize::from(self.shards()) {
             self.exec.questions.insert(id.sequence, pending);
         } else if let Some(asking) = pending.questions.pop_front() {
             let answers = std::mem::take(&mut pending.answers).into_values().collect();

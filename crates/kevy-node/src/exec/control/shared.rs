@@ -7,7 +7,7 @@ use super::summary::Summary;
 use crate::base::{Env, SharedGroup};
 use crate::clients::SharedClients;
 use crate::durability::SharedLogs;
-use crate::exec::batch::Queues;
+use crate::exec::batch::{Queues, ReplayFaults};
 use crate::group::Group;
 use crate::metrics::SlowLog;
 use crate::replication::SharedStreams;
@@ -25,6 +25,8 @@ use std::sync::{Arc, OnceLock};
 pub struct Shared {
     pub(crate) stores: Arc<SharedStores>,
     pub(in crate::exec) queues: Queues,
+    /// The first request that a store could not replay, until shard 0 takes it.
+    pub(in crate::exec) replay_faults: ReplayFaults,
     pub(crate) slow_log: Arc<Mutex<SlowLog>>,
     pub(crate) scripts: Arc<SharedScripts>,
     pub(crate) clients: Arc<SharedClients>,
@@ -48,11 +50,12 @@ impl Shared {
         Self {
             stores: Arc::new(SharedStores::new(config, shards)),
             queues: Queues::new(shards),
+            replay_faults: ReplayFaults::default(),
             slow_log: Arc::default(),
             scripts: Arc::default(),
             clients: Arc::new(SharedClients::new(shards)),
-            logs: Arc::new(SharedLogs::new(config, shards)),
-            streams: Arc::new(SharedStreams::new(shards)),
+            logs: Arc::new(SharedLogs::new(config)),
+            streams: Arc::default(),
             group: env
                 .membership()
                 .map(|table| Group::new(&config.settings, table.clone(), shards)),

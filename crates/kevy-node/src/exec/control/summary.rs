@@ -1,7 +1,7 @@
 //! What one shard tells about itself, for `INFO`.
 
 use crate::clients::Topic;
-use crate::durability::{Log, SaveReport};
+use crate::durability::SaveReport;
 use crate::election::ElectionState;
 use crate::group::FailoverState;
 use crate::metrics::{Histograms, Stats};
@@ -37,7 +37,7 @@ pub struct Summary {
     pub average_ttl_ms: i64,
     /// Changes since the start.
     pub changes: u64,
-    /// What is on disk, unless everything is in memory only.
+    /// On shard 0: what is on disk, unless everything is in memory only.
     pub persistence: Option<SaveReport>,
     /// What it is to other nodes.
     pub replication: ReplicationReport,
@@ -181,7 +181,10 @@ impl Shard {
         stats.loaded_keys = figures
             .synced_keys
             .map_or(self.durability.loaded_keys(), |keys| keys as u64);
-        stats.failed_rewrites = self.durability.log().map_or(0, Log::failed_rewrites);
+        stats.failed_rewrites = self
+            .durability
+            .own_log()
+            .map_or(0, |log| log.failed_rewrites());
         Summary {
             stats,
             keyspace: figures.keyspace,
@@ -195,7 +198,7 @@ impl Shard {
             keyspace_bytes: figures.bytes,
             average_ttl_ms: figures.average_ttl_ms,
             changes: figures.changes,
-            persistence: self.durability.persistence_report(&self.env, &self.stores),
+            persistence: self.durability.persistence_report(&self.env),
             replication: self.replication_report(),
             is_loading: self.is_loading(),
             claims: self.stores.claims(),
@@ -216,10 +219,13 @@ impl Shard {
 
     /// What this shard knows of replication.
     pub(in crate::exec) fn replication_report(&self) -> ReplicationReport {
+        if self.env.id().0 > 0 {
+            return ReplicationReport::default();
+        }
         let Some(replication) = &self.replication else {
             return ReplicationReport::without_replication(
                 &self.env,
-                self.durability.startup_fault(&self.env).is_some(),
+                self.durability.startup_fault().is_some(),
             );
         };
         let elector = self.election.as_deref().and_then(ElectionState::elector);
@@ -240,7 +246,7 @@ impl Shard {
 
     /// Whether a snapshot is under way here, or about to be.
     pub(in crate::exec) fn is_saving(&self) -> bool {
-        self.durability.log().is_some_and(Log::is_saving)
+        self.durability.is_snapshot_active()
             || self
                 .durability
                 .saving()
@@ -252,6 +258,6 @@ impl Shard {
 
     /// Whether the shard's data is still being loaded.
     pub fn is_loading(&self) -> bool {
-        self.durability.is_loading(&self.env)
+        self.durability.is_loading()
     }
 }

@@ -12,7 +12,10 @@ impl Shard {
     /// Removes keys whose time has come. If more are due it goes on in the next turn, with a budget that grows with the writes
     /// in between, so that no load outruns it.
     pub(crate) fn expire(&mut self) {
-        if self.stores.is_store_claimed() || self.expiry_mode() == ExpiryMode::Hide {
+        // A change of role latches every store after it has been published, so the latch comes first.
+        self.own_store();
+        self.stores.refresh_admission();
+        if self.is_closed() || self.is_shutting_down() || self.expiry_mode() == ExpiryMode::Hide {
             self.exec.expiry_backlog = None;
             return;
         }

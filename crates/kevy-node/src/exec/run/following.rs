@@ -7,7 +7,6 @@ use crate::store::Dependencies;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::ids::ShardId;
-use smallvec::SmallVec;
 use std::time::Duration;
 
 /// After so much time for the member a turn takes no further step. The log is written several times a turn, and each would allow one.
@@ -17,7 +16,7 @@ const TIME_PER_TURN: Duration = Duration::from_millis(1);
 struct Lent<'a>(&'a mut Shard);
 
 impl Shard {
-    /// Whether the logs take what other members write.
+    /// Whether the log takes what other members write.
     fn may_follow(&self) -> bool {
         let is_congested = self.durability.is_log_congested()
             || self.stores.admission_elsewhere().is_congested
@@ -91,17 +90,7 @@ impl kevy_member::Stores for Lent<'_> {
             self.0.commit_staged();
             self.0.held_store(0).log.hide_behind(shown);
         }
-        let preceding: SmallVec<[_; 8]> = self
-            .0
-            .stores
-            .unsettled(&self.0.exec.member_commits)
-            .collect();
-        for id in preceding {
-            self.0.stores.get(id);
-        }
-        let mut commits = Dependencies::default();
-        self.0.end_unit(&mut commits);
-        self.0.exec.member_commits.merge_commits(&commits);
+        self.0.end_unit(&mut Dependencies::default());
     }
 
     fn has_room(&mut self) -> bool {

@@ -28,7 +28,7 @@ impl Shard {
         false
     }
 
-    /// Latches the wanted stores. To write to several takes the permit, which orders the commit group with those of batches.
+    /// Latches the wanted stores. To write to several takes the permit, which orders the unit with batches.
     #[inline]
     pub(in crate::exec) fn acquire(&mut self, writes: bool) -> Result<(), Unavailable> {
         let wanted = &self.exec.unit.wanted;
@@ -170,7 +170,7 @@ impl Shard {
     }
 
     /// As [`Shard::latch_all`], but gives up after a few milliseconds. What it has got stays held.
-    pub(in crate::exec) fn try_latch_all(&mut self) -> bool {
+    pub(crate) fn try_latch_all(&mut self) -> bool {
         self.stores.release();
         let latch = |shard: &mut Self, id| {
             (shard.stores.try_latch(id) || shard.stores.wait_for(id))

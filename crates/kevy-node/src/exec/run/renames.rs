@@ -1,6 +1,6 @@
 //! A `RENAME` or `MOVE` that would log a large value in one turn waits until the value is staged (decision 0018).
 //!
-//! The session's shard copies the value into the destination's log, a piece at a time. No key is locked meanwhile. Then the
+//! The session's shard copies the value into the log, a piece at a time. No key is locked meanwhile. Then the
 //! request runs as any other, and the engine uses what is staged if that is still valid.
 
 use super::replica_window::ReplicaWindow;
@@ -47,10 +47,10 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The store and the commit of its last pieces.
-    pieces: VecDeque<(ShardId, u64)>,
-    /// A piece's position: its store, the end of that stream just before it, and its place in the feeds of scopes.
-    replicas: ReplicaWindow<(ShardId, u64, Written)>,
+    /// The epochs of its last pieces.
+    pieces: VecDeque<u64>,
+    /// A piece's position: the end of the stream just before it, and its place in the feeds of scopes.
+    replicas: ReplicaWindow<(u64, Written)>,
     rests_until: Instant,
 }
 
@@ -257,15 +257,16 @@ impl Shard {
     fn has_room_for_piece(&self, waiter: &Waiter) -> bool {
         let oldest = waiter.pieces.len().checked_sub(UNSETTLED_PIECES);
         oldest.is_none_or(|at| {
-            let (store, sequence) = waiter.pieces[at];
-            self.stores.watermark(store).poll(sequence, self.env.id())
+            self.stores
+                .watermark()
+                .poll(waiter.pieces[at], self.env.id())
         })
     }
 
     /// Lets a session rest while replicas or followers lack too many of its pieces.
     fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
-        let is_applied = |(store, offset, written): &(ShardId, u64, Written)| {
-            *offset <= self.stores.watermark(*store).stream_progress().slowest
+        let is_applied = |(offset, written): &(u64, Written)| {
+            *offset <= self.stores.watermark().stream_progress().slowest
                 && self
                     .stores
                     .feeds()
@@ -328,24 +329,21 @@ impl Shard {
             if !effects.is_empty() {
                 let log = &mut self.stores.get(destination).log;
                 let shown = log.shown();
-                log.stage_all(effects.encoded());
-                self.stores.commit(destination, None);
+                log.staged.extend(effects.encoded());
+                // The permit is held and the queues are empty, so no batch has pinned an earlier epoch for this store.
+                let epoch = self.stores.commit(destination, |open| open);
                 self.stores.get(destination).log.hide_behind(shown);
                 if waiter.pieces.len() == UNSETTLED_PIECES {
                     waiter.pieces.pop_front();
                 }
-                waiter
-                    .pieces
-                    .push_back((destination, self.stores.get(destination).log.sequence()));
-                let progress = self.stores.watermark(destination).stream_progress();
+                waiter.pieces.push_back(epoch);
+                let progress = self.stores.watermark().stream_progress();
                 let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
                 let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
                 if wakes {
                     self.env.wake(ShardId(0));
                 }
-                waiter
-                    .replicas
-                    .push((destination, progress.last, written), bytes, now);
+                waiter.replicas.push((progress.last, written), bytes, now);
                 is_idle = false;
             }
         }

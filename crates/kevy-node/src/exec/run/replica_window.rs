@@ -49,7 +49,7 @@ impl<P> ReplicaWindow<P> {
         }
     }
 
-    /// Whether the next piece must wait. `backlog_bytes` is the size of one shard's backlog.
+    /// Whether the next piece must wait. `backlog_bytes` is the size of the backlog.
     pub(in crate::exec) fn poll_full(
         &mut self,
         is_applied: impl Fn(&P) -> bool,

@@ -51,6 +51,7 @@ impl Shard {
             now: self.env.now(),
         };
         let is_flush = command.is_write() && matches!(command.placement, Placement::EveryShard(_));
+        self.stores.set_flushing(is_flush);
         let mut latched = Latched {
             asker: self.exec.asker,
             shard: self,
@@ -58,6 +59,7 @@ impl Shard {
             is_flush,
         };
         let ran = executor::execute(&mut latched, &mut plan, request, out);
+        self.stores.set_flushing(false);
         self.exec.plan = plan;
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);

@@ -95,14 +95,7 @@ impl Shard {
         self.exec.unit.no_touch = session.client.no_touch;
         self.exec.unit.selection = session.selection;
         self.exec.asker = session.asker();
-        let needs_group =
-            self.shards() > 1 && self.preceding_stores(session).any(|other| other != id);
-        let allowed = self.allowed([id].into_iter());
-        Some(if needs_group && allowed == Allowed::Writes {
-            Allowed::Reads
-        } else {
-            allowed
-        })
+        Some(self.allowed())
     }
 
     /// Runs the next requests that go to the latched store, at least one, and ends the unit. Returns where the last one ends.

@@ -1,9 +1,8 @@
 //! The unit at work and its end: effects are committed, and latches released.
 
-use crate::base::Mutation;
-use crate::clients::{Selection, Session};
+use crate::clients::Selection;
 use crate::shard::Shard;
-use crate::store::{Dependencies, Store, key_of};
+use crate::store::{Dependencies, Store};
 use kevy_engine::Command;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::ShardId;
@@ -39,8 +38,6 @@ pub(in crate::exec) struct Unit {
     /// It is a part of a batch, which its sender has admitted under this view of scopes.
     pub(in crate::exec) is_admitted: bool,
     pub(in crate::exec) admitted_view: Option<u64>,
-    /// It commits a group even if it changes nothing, because its write is done later by another unit.
-    pub(in crate::exec) needs_group: bool,
 }
 
 impl Unit {
@@ -57,7 +54,7 @@ impl Shard {
     pub(crate) fn set_time(&mut self, now: Now) {
         let before = self.env.set_now(now);
         self.stores.note_time(before, now.unix);
-        if self.replication.is_some() {
+        if self.scopes.is_some() || self.election.is_some() {
             self.extend_leases();
         }
     }
@@ -110,21 +107,6 @@ impl Shard {
         }
     }
 
-    /// Logs what units have committed to this shard's store, which is latched.
-    fn log_buffered(&mut self) {
-        if let Some(log) = self.durability.log_mut() {
-            log.log_buffered(&self.env, &mut self.stores);
-            self.stream_log();
-        }
-    }
-
-    /// Puts what was logged into the replication stream.
-    pub(crate) fn stream_log(&mut self) {
-        if let (Some(replication), Some(log)) = (&mut self.replication, self.durability.log_mut()) {
-            replication.stream_appended(&self.env, log);
-        }
-    }
-
     /// Posts what was mailed outside of units.
     #[inline]
     pub(crate) fn flush_mail(&mut self) {
@@ -154,14 +136,12 @@ impl Shard {
     pub(in crate::exec) fn record_effects_by_key(&mut self, host: ShardId) {
         if self.durability.has_log() {
             self.stores.stage_for_followers();
-            let (effects, map) = (std::mem::take(self.stores.effects()), self.env.map());
+            let effects = std::mem::take(self.stores.effects());
             for effect in effects.iter() {
-                let store = self
-                    .stores
-                    .get(key_of(effect).map_or(host, |key| map.owner_of_key(key)));
-                store.log.stage(effect);
-                if store.keyspace.has_stagings() {
-                    store.keyspace.note_for_stagings(effect);
+                let owner = self.stores.stage_by_key(&self.env, host, effect);
+                let keyspace = &mut self.stores.get(owner).keyspace;
+                if keyspace.has_stagings() {
+                    keyspace.note_for_stagings(effect);
                 }
             }
             *self.stores.effects() = effects;
@@ -179,30 +159,28 @@ impl Shard {
         if self.exec.unit.is_admitted {
             return self.exec.unit.admitted_view;
         }
-        self.durability.log()?.awaits_replicas().then(|| {
+        self.durability.awaits_replicas().then(|| {
             self.scopes
                 .as_ref()
                 .map_or(0, |scoping| *scoping.valid_views().end())
         })
     }
 
-    /// Outside of units: latches this shard's store until the handler ends, with all of its commits in the log.
+    /// Outside of units: latches this shard's store until the handler ends.
     pub(crate) fn own_store(&mut self) -> &mut Store {
         if !self.stores.holds(self.env.id()) {
             self.latch_alone(self.env.id());
-            self.log_buffered();
         }
         let (store, effects) = self.stores.with_effects(self.env.id());
         effects.want(self.durability.has_log() || store.is_observed());
         store
     }
 
-    /// Logs and announces what the owner itself has done to its store.
+    /// Commits and announces what the owner itself has done to its store.
     pub(crate) fn commit_own_effects(&mut self) {
         self.record_effects(self.env.id());
         self.commit_staged();
         self.flush_mail();
-        self.log_buffered();
     }
 
     /// Serves the clients that the unit has unblocked, commits, and releases. `output` gets what replies have to wait for.
@@ -222,15 +200,19 @@ impl Shard {
         self.stores.release_stores();
     }
 
-    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch. Its `group` gets a part even if nothing has changed.
-    pub(in crate::exec) fn end_part(&mut self, id: ShardId, group: Option<u64>) -> Dependencies {
+    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch. Its batch may have `pinned` an epoch for it.
+    pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
         self.serve_waiters();
-        let has_written = std::mem::take(&mut self.exec.unit.has_written);
-        if group.is_some() || self.stores.get(id).log.has_staged() {
-            self.commit_for_followers(has_written);
-            self.stores.commit(id, group);
-            self.depend_on(id);
+        match pinned {
+            Some(epoch) => {
+                let has_written = std::mem::take(&mut self.exec.unit.has_written);
+                self.commit_for_followers(has_written);
+                self.commit_held(epoch);
+                self.stores.unpin(epoch);
+            }
+            None => self.commit_staged(),
         }
+        debug_assert_eq!(self.stores.held(), [id]);
         let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
         self.clients
             .post_mail(&mut self.env, &self.stores, &dependencies);
@@ -248,57 +230,47 @@ impl Shard {
         }
     }
 
-    /// Commits the staged effects. Stores that were only read get an empty part, so that no log or replica keeps a write
-    /// without what it was computed from.
+    /// Commits the staged effects of all stores in one epoch.
+    ///
+    /// That is the open epoch, so a slow unit holds up no frame. But a batch that is queued behind the unit follows it in the order,
+    /// and may have pinned the epoch before. The unit then takes that one.
+    #[inline]
     pub(in crate::exec) fn commit_staged(&mut self) {
         let count = self.stores.held().len();
         let has_written = std::mem::take(&mut self.exec.unit.has_written);
-        if !std::mem::take(&mut self.exec.unit.needs_group)
-            && !(0..count).any(|at| self.held_store(at).log.has_staged())
-        {
+        if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
         self.commit_for_followers(has_written);
-        // Without the permit, or while writes are refused, only expiry has effects. A store that is no primary's must not get a part.
-        let is_group = count > 1 && self.stores.has_permit() && !self.refuses_writes();
-        let group = is_group.then(|| self.join_group());
-        for at in 0..count {
+        // The epoch is read before the queues: a batch that is not found there pins no earlier one.
+        let queues = &self.shared.queues;
+        if let (&[id], None) = (self.stores.held(), self.exec.early_epoch) {
+            self.stores.number_barriers();
+            let before_queued = |open: u64| queues.first_pinned(id).map_or(open, |of| of.min(open));
+            let epoch = self.stores.commit(id, before_queued);
+            let view = self.leased_view();
+            return self.exec.unit.dependencies.add(epoch, view);
+        }
+        let open = self.stores.lanes().pin(1);
+        let queued = self
+            .stores
+            .held()
+            .iter()
+            .filter_map(|id| queues.first_pinned(*id));
+        self.commit_held(queued.chain(self.exec.early_epoch).fold(open, u64::min));
+        self.stores.unpin(open);
+    }
+
+    /// Commits what is staged in the latched stores, in an epoch that is pinned.
+    fn commit_held(&mut self, epoch: u64) {
+        self.stores.number_barriers();
+        for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];
-            if is_group || self.stores.get(id).log.has_staged() {
-                self.stores.commit(id, group);
+            if self.stores.get(id).log.has_staged() {
+                self.stores.commit(id, |_| epoch);
                 self.depend_on(id);
             }
         }
-    }
-
-    /// The stores in which a session's earlier requests have seen commits that a kill could undo. Its next write forms a commit
-    /// group with them, so that it does not survive alone.
-    #[inline]
-    pub(in crate::exec) fn preceding_stores(
-        &self,
-        session: &Session,
-    ) -> impl Iterator<Item = ShardId> {
-        let stores = self
-            .stores
-            .unsettled(&session.dependencies)
-            .chain(self.stores.unsettled(&session.gated));
-        stores.filter(|_| !self.env.is_mutant(Mutation::UngroupedPipeline))
-    }
-
-    /// The commit group for a write to all latched stores.
-    fn join_group(&mut self) -> u64 {
-        let count = self.stores.held().len();
-        if let Some(open) = self.held_store(0).log.open_part()
-            && (1..count).all(|at| self.held_store(at).log.open_part() == Some(open))
-        {
-            return open;
-        }
-        let earliest = (0..count)
-            .map(|at| self.held_store(at).log.earliest_group())
-            .max();
-        self.stores
-            .ledger()
-            .join(self.stores.held(), earliest.unwrap_or_default())
     }
 
     #[inline]
@@ -310,7 +282,7 @@ impl Shard {
     /// The process is stopping in the middle of a script: what it wrote is not logged, and nobody may see it.
     pub(in crate::exec) fn abandon_unit(&mut self) {
         for at in 0..self.stores.held().len() {
-            self.held_store(at).log.discard_staged();
+            self.held_store(at).log.staged.clear();
             self.held_store(at).is_abandoned = true;
         }
         self.stores.discard_for_followers();
@@ -337,7 +309,8 @@ impl Shard {
         command: &Command,
         args: Args<'_>,
     ) -> Option<ErrorReply> {
-        if !(self.env.elects() || self.stores.full_disk().is_some())
+        if !self.stores.watermark().hides_abandoned()
+            || !(self.env.elects() || self.full_disk().is_some())
             || command.flags.contains(Flags::LOADING)
         {
             return None;
@@ -355,28 +328,34 @@ impl Shard {
                 } else {
                     self.stores.held()[at]
                 };
-                self.stores.watermark(id).hides_abandoned()
+                if !self.stores.reaches(id) {
+                    return true;
+                }
+                let shown = self.stores.get(id).log.shown();
+                !self.stores.watermark().is_settled(shown)
                     && !self.reads_stable_keys(id, command, args)
             })
-            .then(|| self.stores.full_disk().cloned().unwrap_or(UNREPLICATED))
+            .then(|| self.full_disk().unwrap_or(UNREPLICATED))
     }
 
+    #[inline]
     fn reads_stable_keys(&mut self, id: ShardId, command: &Command, args: Args<'_>) -> bool {
-        let Some(unstable) = self.stores.get(id).log.unstable_keys() else {
+        if !self.stores.watermark().has_unstable_keys() {
             return false;
-        };
-        let mut positions = Vec::new();
+        }
+        let (mut positions, shown) = (Vec::new(), self.stores.get(id).log.shown());
         command.keys.positions(args, &mut positions);
         !positions.is_empty()
             && !kevy_engine::executor::follows_patterns(command, args)
-            && positions.iter().all(|at| !unstable.contains(args.at(*at)))
+            && (self.stores.watermark()).are_stable(shown, positions.iter().map(|at| args.at(*at)))
     }
 
+    #[inline]
     pub(in crate::exec) fn depend_on(&mut self, id: ShardId) {
-        let sequence = self.stores.get(id).log.shown();
-        if !self.stores.watermark(id).is_settled(sequence) {
+        let epoch = self.stores.get(id).log.shown();
+        if !self.stores.watermark().is_settled(epoch) {
             let view = self.leased_view();
-            self.exec.unit.dependencies.add(id, sequence, view);
+            self.exec.unit.dependencies.add(epoch, view);
         }
     }
 

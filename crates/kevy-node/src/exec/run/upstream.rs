@@ -65,10 +65,9 @@ impl Shard {
     pub(crate) fn has_work_from_redis(&self) -> bool {
         let has_due_fields = self.has_due_late_fields();
         let has_work = |of: &Replication| of.has_redis_work(has_due_fields);
-        let is_able = |it: &crate::store::Admission| !it.is_congested && !it.has_log_fault;
         self.replication.as_deref().is_some_and(has_work)
-            && is_able(self.stores.published_admission())
-            && is_able(self.stores.admission_elsewhere())
+            && !(self.durability.is_log_congested() || self.durability.has_log_fault())
+            && !self.stores.admission_elsewhere().is_congested
             && !self.stores.backpressure().is_on()
             && !self.is_closed()
             && self.refusal_when_stopped().is_none()

@@ -226,10 +226,8 @@ impl Shard {
     }
 
     fn stage_everywhere(&mut self, effects: &[RequestBuffer]) {
-        for id in self.env.all_shards().filter(|_| self.durability.has_log()) {
-            for effect in effects {
-                self.stores.get(id).log.stage(effect.args());
-            }
+        for effect in effects.iter().filter(|_| self.durability.has_log()) {
+            self.stores.stage_everywhere(&self.env, effect.args());
         }
     }
 

@@ -4,7 +4,6 @@ use super::{ELECTED, Fence, Next, Step, address};
 use crate::base::Env;
 use crate::replication::Replication;
 use crate::replication::events::{Event, Notice};
-use crate::replication::node::ShardMessage;
 use crate::replication::requests::RoleWish;
 use crate::replication::upstream::Upstream;
 use kevy_proto::replication::Epoch;
@@ -49,7 +48,7 @@ impl Replication {
             (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
             (Step::Promoting(upstream), _, Ok(text)) => {
                 if text.starts_with(b"+OK") {
-                    self.begin_following(env, upstream, Epoch(0));
+                    self.begin_following(upstream, Epoch(0), false);
                 } else {
                     let text = String::from_utf8_lossy(text);
                     let why = format!("the target did not become primary: {}", text.trim_end());
@@ -61,7 +60,7 @@ impl Replication {
                 | Step::Fencing { .. }
                 | Step::HandingOver { .. }
                 | Step::Stopping { .. }
-                | Step::Beginning { .. },
+                | Step::Beginning,
                 ..,
             ) => {}
         }
@@ -99,28 +98,20 @@ impl Replication {
             return self.fail_change(&format!("{host}:{port} is not a replica"));
         }
         self.forget_group(env);
-        let shards = env.shards();
-        if !is_target && self.is_replica() {
-            if let Some(change) = self.change_mut() {
-                change.until = None;
-                change.step = Step::Stopping { left: 0, next };
+        let step = if is_target {
+            self.events.push(Event::HoldWrites);
+            Step::Holding {
+                left: env.shards(),
+                next,
+                to: address(host, *port),
             }
-            return self.stop_following_if_still(env);
-        }
-        let (left, to) = (shards, address(host, *port));
-        let (step, event) = if is_target {
-            (Step::Holding { left, next, to }, Event::HoldWrites)
         } else {
-            (
-                Step::Fencing { left, next },
-                Event::ToAllShards(ShardMessage::Fence(Fence::Demotion)),
-            )
+            self.stop_for(next, Fence::Demotion)
         };
         if let Some(change) = self.change_mut() {
             change.step = step;
             change.until = change.until.filter(|_| is_target);
         }
-        self.events.push(event);
     }
 }
 

@@ -96,7 +96,7 @@ impl Replication {
                 let upstream = self.upstream_of(upstream, port_base);
                 self.restart_discovery(env, Some(&upstream));
                 self.recall_members(env);
-                self.begin_decided_change(env, Next::Follow(upstream, Epoch(0)));
+                self.begin_decided_change(Next::Follow(upstream, Epoch(0)));
             }
             Effect::FullSync => tracing::info!("Full sync: {upstream} sends a snapshot"),
             Effect::PartialSync => tracing::info!("Partial resync: {upstream} continues"),
@@ -117,7 +117,6 @@ impl Replication {
         let Some(psync) = self.psync() else {
             return false;
         };
-        // Shard 0 knows of a fence before any shard has reported where it has stopped.
         let is_fenced = self.fence.is_some()
             || self
                 .change()

@@ -202,8 +202,11 @@ impl Shard {
         let last = keeper.generation.max(newest.unwrap_or(0)).max(1);
         keeper.generation = last.saturating_add(1);
         let (generation, run) = (keeper.generation, self.env.rng().next_u64());
-        let shards = self.shards();
-        let layout = Layout { generation, shards }.to_string();
+        let layout = Layout {
+            generation,
+            shards: 1,
+        }
+        .to_string();
         Ok(vec![
             create(UNFINISHED_FILE),
             create(SWITCHED_FILE),

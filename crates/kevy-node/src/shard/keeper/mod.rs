@@ -65,11 +65,11 @@ enum Step {
     Sweep,
     /// Adds the steps that begin a log.
     PlanLog,
-    /// Every shard takes a snapshot.
+    /// The node takes a snapshot.
     Snapshots,
     /// The layout names the new log.
     AdoptLog,
-    /// All logs have ended: nothing waits for them any more.
+    /// The log has ended: nothing waits for it any more.
     ForgetLogs,
 }
 
@@ -259,7 +259,7 @@ impl Shard {
     }
 
     /// All stores are latched.
-    fn changes_of_all_stores(&mut self) -> u64 {
+    pub(super) fn changes_of_all_stores(&mut self) -> u64 {
         let ids = self.env.all_shards();
         ids.map(|id| self.stores.get(id).changes()).sum()
     }

@@ -7,7 +7,7 @@ use crate::exec::{Answer, ControlMessage, KeepPhase, KeepRequest, Message, Query
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
 
-/// Writes pause while the logs end, so that all of them end at one moment.
+/// Writes pause while the log ends.
 pub(super) fn end_of_log() -> impl Iterator<Item = Step> {
     [
         Step::All(KeepPhase::Pause),
@@ -50,16 +50,13 @@ impl Shard {
         if !is_beginning {
             return None;
         }
-        self.stores.refresh_admission();
-        let has_failed = job.has_failed_answer
-            || self.durability.log_fault(&self.env).is_some()
-            || self.stores.admission_elsewhere().has_log_fault;
+        let has_failed = job.has_failed_answer || self.durability.has_log_fault();
         has_failed.then(|| "its files cannot be written. Check server logs".to_owned())
     }
 
     pub(super) fn forget_logs(&mut self, job: &Job) {
         self.latch_all();
-        self.stores.forget_logs(self.env.all_shards());
+        self.stores.forget_log();
         let changes = self.changes_of_all_stores();
         self.stores.release();
         if job.fault.is_none() && !job.has_failed_answer {
@@ -82,24 +79,22 @@ impl Shard {
             KeepPhase::BeginLog { generation, run } => {
                 self.durability.begin_log(&mut self.env, generation, run);
             }
-            KeepPhase::EndLog if self.durability.has_log() => {
+            KeepPhase::EndLog if self.durability.own_log().is_some() => {
                 return self.durability.close_log(caller);
             }
-            KeepPhase::EndLog => {}
+            KeepPhase::EndLog => self.durability.end_logging(&mut self.env),
         }
         self.reply(caller, Answer::Done);
     }
 
-    /// Goes on with the end of this shard's log. Once a turn.
+    /// Goes on with the end of the log. Once a turn.
     #[cold]
     pub(in crate::shard) fn advance_closing(&mut self) {
-        self.own_store();
-        let durability = &mut self.durability;
-        let has_ended = durability.advance_closing(&mut self.env, &mut self.stores);
+        self.log_all();
+        let has_ended = self.durability.advance_closing(&mut self.env);
         self.dispatch_events();
         if has_ended {
             self.lifecycle.has_ended_log = true;
-            self.stores.retain_due_logs(|_| false);
             self.publish_state();
             self.env.wake(ShardId(0));
         }

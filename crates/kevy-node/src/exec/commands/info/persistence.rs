@@ -29,7 +29,13 @@ fn snapshot_fields(shard: &Shard, total: &Total, reports: &[SaveReport]) -> Fiel
         .dump_report(&shard.env, total.sum(|s| s.changes))];
     let has_log = !reports.is_empty() && !shard.durability.saves_dumps();
     let reports = if has_log { reports } else { &of_dumps };
-    let changes = sum(reports, |report| report.changes_since);
+    let changes = if has_log {
+        let all = total.sum(|s| s.changes);
+        all.saturating_sub(shard.durability.changes_saved())
+            .to_string()
+    } else {
+        sum(reports, |report| report.changes_since)
+    };
     let last_save = reports.iter().map(|report| report.last_save_seconds).min();
     let last_save = last_save.unwrap_or_default();
     vec![
@@ -117,11 +123,7 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
 fn file_fields(shard: &Shard) -> Fields {
     let scrub = shard.durability.scrub_report();
     let (copies, last_copy) = shard.shared.streams.discards.report();
-    let status = if scrub.damaged_shards > 0 {
-        "err"
-    } else {
-        "ok"
-    };
+    let status = if scrub.is_damaged { "err" } else { "ok" };
     vec![
         ("scrub_status", status.to_owned()),
         ("scrub_passes", scrub.passes.to_string()),

@@ -1,4 +1,4 @@
-//! `INFO replication`: Redis's fields; offsets count entries and are added up over the shards.
+//! `INFO replication`: Redis's fields; offsets count entries of the log.
 
 use super::{Total, lines, redis_link, section};
 use crate::exec::commands::replication::replicas_together;
@@ -11,38 +11,35 @@ use std::time::Duration;
 
 /// The section.
 pub(super) fn replication(shard: &Shard, total: &Total) -> String {
-    let reports: Vec<ReplicationReport> = total
-        .summaries
-        .iter()
-        .map(|summary| summary.replication.clone())
-        .collect();
+    let alone = ReplicationReport::default();
+    let report = total.summaries.first().map_or(&alone, |of| &of.replication);
     let redis = shard.shared.streams.redis.report();
-    let mut text = match reports.first().map(|report| &report.standing) {
-        Some(Standing::Replica { .. }) => of_replica(shard, &reports, redis.as_ref()),
-        Some(Standing::Alone | Standing::Primary) | None => of_primary(shard, &reports),
+    let mut text = match &report.standing {
+        Standing::Replica { link, .. } => of_replica(shard, report, link, redis.as_ref()),
+        Standing::Alone | Standing::Primary => of_primary(shard, report),
     };
-    for (name, value) in common(shard, &reports) {
+    for (name, value) in common(shard, report) {
         let value = of_feed(shard, name).unwrap_or_else(|| of_link(redis.as_ref(), name, value));
         text += &lines(&[(name, value)]);
     }
     text
 }
 
-fn of_primary(shard: &Shard, reports: &[ReplicationReport]) -> String {
-    section("Replication", &[("role", "master".to_owned())]) + &replicas(shard, reports)
+fn of_primary(shard: &Shard, report: &ReplicationReport) -> String {
+    section("Replication", &[("role", "master".to_owned())]) + &replicas(shard, report)
 }
 
-fn replicas(shard: &Shard, reports: &[ReplicationReport]) -> String {
+fn replicas(shard: &Shard, report: &ReplicationReport) -> String {
     let row = |(host, port): &(String, u16), state, offset, lag: Duration| {
         format!(
             "ip={host},port={port},state={state},offset={offset},lag={}",
             lag.as_secs()
         )
     };
-    let of_kevy = replicas_together(reports)
+    let of_kevy = replicas_together(report)
         .into_values()
         .map(|of| row(&of.address, of.state, of.offset, of.lag));
-    let own_offset = reports.iter().map(|report| report.offset).sum();
+    let own_offset = report.offset;
     let of_redis = shard.redis_replicas().into_iter().map(|of| {
         format!(
             "{},type=redis,lag_bytes={}",
@@ -58,8 +55,7 @@ fn replicas(shard: &Shard, reports: &[ReplicationReport]) -> String {
     let rows: Vec<String> = of_kevy.chain(of_redis).collect();
     let mut text = lines(&[("connected_slaves", rows.len().to_string())]);
     if shard.env.settings().replication.min_replicas_to_write > 0 {
-        let good = reports.iter().map(|report| report.good_replicas).min();
-        let _ = write!(text, "min_slaves_good_slaves:{}\r\n", good.unwrap_or(0));
+        let _ = write!(text, "min_slaves_good_slaves:{}\r\n", report.good_replicas);
     }
     for (at, row) in rows.into_iter().enumerate() {
         text += &lines(&[(&format!("slave{at}"), row)]);
@@ -73,7 +69,7 @@ fn of_feed(shard: &Shard, name: &str) -> Option<String> {
         .stores
         .redis_feed()
         .lock_current()
-        .filter(|_| shard.replication.is_none())?;
+        .filter(|_| !shard.role().streams())?;
     let kept = open.feed.kept();
     Some(match name {
         "master_replid" => open.feed.id(false),
@@ -92,22 +88,16 @@ fn of_link(redis: Option<&RedisReport>, name: &str, value: String) -> String {
         .unwrap_or(value)
 }
 
-fn of_replica(shard: &Shard, reports: &[ReplicationReport], redis: Option<&RedisReport>) -> String {
-    let mut links = Vec::new();
-    for report in reports {
-        if let Standing::Replica { link, .. } = &report.standing {
-            links.push(link);
-        }
-    }
-    let up = links.iter().all(|link| link.up);
-    let syncing = links.iter().any(|link| link.syncing);
-    let last_io = links.iter().map(|link| link.last_io.as_secs()).max();
-    let offset: u64 = links.iter().map(|link| link.offset).sum();
-    let lag: u64 = links.iter().map(|link| link.lag_frames).sum();
-    let primary = reports.first().and_then(|first| first.standing.primary());
-    let (host, port) = primary.unwrap_or_default();
+fn of_replica(
+    shard: &Shard,
+    report: &ReplicationReport,
+    link: &kevy_replicate::SinkStatus,
+    redis: Option<&RedisReport>,
+) -> String {
+    let (up, syncing, offset, lag) = (link.up, link.syncing, link.offset, link.lag_frames);
+    let (host, port) = report.standing.primary().unwrap_or_default();
     let last_io = if up {
-        last_io.unwrap_or(0).to_string()
+        link.last_io.as_secs().to_string()
     } else {
         "-1".into()
     };
@@ -127,10 +117,9 @@ fn of_replica(shard: &Shard, reports: &[ReplicationReport], redis: Option<&Redis
     ];
     fields.extend(redis.map(redis_link::progress).unwrap_or_default());
     if !up {
-        let silence = links.iter().map(|link| link.last_io.as_secs()).max();
         fields.push((
             "master_link_down_since_seconds",
-            silence.unwrap_or(0).to_string(),
+            link.last_io.as_secs().to_string(),
         ));
     }
     for (name, value) in &mut fields {
@@ -147,34 +136,26 @@ fn of_replica(shard: &Shard, reports: &[ReplicationReport], redis: Option<&Redis
     ]);
     let is_elected = shard.follows_redis() && shard.env.elects();
     let replicas = if is_elected {
-        replicas(shard, reports)
+        replicas(shard, report)
     } else {
         "connected_slaves:0\r\n".into()
     };
     section("Replication", &fields) + &replicas
 }
 
-fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, String)> {
+fn common(shard: &Shard, report: &ReplicationReport) -> Vec<(&'static str, String)> {
     let settings = &shard.env.settings().replication;
-    let first = reports.first();
     let id = |branch: Option<HistoryId>| match branch {
         // Redis's have 40 digits.
         Some(branch) => format!("{branch}00000000"),
         None => shard.env.config().process.run_id.clone(),
     };
-    let earlier = first.and_then(|report| report.earlier_branch);
-    let left: u64 = reports
-        .iter()
-        .filter_map(|report| report.earlier_branch)
-        .map(|(_, offset)| offset)
-        .sum();
-    let offset: u64 = reports.iter().map(|report| report.offset).sum();
-    let held: usize = reports.iter().map(|report| report.backlog.1).sum();
-    let first_kept: u64 = reports.iter().map(|report| report.backlog.0).sum();
-    let is_active = first.is_some_and(|report| !matches!(report.standing, Standing::Alone));
+    let (earlier, offset, (first_kept, held)) =
+        (report.earlier_branch, report.offset, report.backlog);
+    let is_active = !matches!(report.standing, Standing::Alone);
     let mut fields = vec![
         (FailoverState::FIELD, "no-failover".to_owned()),
-        ("master_replid", id(first.and_then(|report| report.branch))),
+        ("master_replid", id(report.branch)),
         (
             "master_replid2",
             earlier.map_or("0".repeat(40), |(branch, _)| id(Some(branch))),
@@ -182,7 +163,7 @@ fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, St
         ("master_repl_offset", offset.to_string()),
         (
             "second_repl_offset",
-            earlier.map_or("-1".into(), |_| left.to_string()),
+            earlier.map_or("-1".into(), |(_, left)| left.to_string()),
         ),
         ("repl_backlog_active", u8::from(is_active).to_string()),
         (
@@ -201,7 +182,7 @@ fn common(shard: &Shard, reports: &[ReplicationReport]) -> Vec<(&'static str, St
     }
     let has_log = shard.refusal_without_log().is_none();
     fields.push(("streams_on_client_port", u8::from(has_log).to_string()));
-    for (name, value) in reports.iter().flat_map(|report| report.election.clone()) {
+    for (name, value) in report.election.clone() {
         match fields.iter_mut().find(|(known, _)| *known == name) {
             Some((_, default)) => *default = value,
             None => fields.push((name, value)),

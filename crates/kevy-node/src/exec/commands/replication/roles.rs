@@ -19,7 +19,7 @@ pub(super) fn replica_of(
     args: Args<'_>,
     _: &mut BytesMut,
 ) -> Answered {
-    if shard.env.settings().cluster.enabled && shard.replication.is_none() {
+    if shard.env.settings().cluster.enabled && !shard.role().streams() {
         return Err(ErrorReply::text(
             "ERR REPLICAOF not allowed in cluster mode.",
         ));

@@ -1,0 +1,106 @@
+//! Converts a directory to another number of logs. A server uses it once, for the log per shard that earlier releases wrote.
+//!
+//! The next generation is written beside the one that counts, and replacing the layout is the step that makes it count. A crash
+//! before that step leaves new files, which the next start removes. A crash after it leaves old files, which that start sets aside.
+
+mod position;
+#[cfg(test)]
+mod tests;
+
+use crate::directory::{DirectoryFault, Loaded, Opener, clean, load, set_aside};
+use crate::manifest::Layout;
+use crate::texts::read_layout;
+use crate::{DirectoryWriter, Disk};
+use kevy_engine::Keyspace;
+
+/// After so many keys, read or written, the progress is logged.
+const KEYS_PER_REPORT: usize = 250_000;
+
+/// Writes the keys of the generation `old` as the next one, with a log for each of the opener's shards.
+pub(super) async fn convert(
+    disk: &mut impl Disk,
+    old: Layout,
+    opener: &Opener,
+) -> Result<Layout, DirectoryFault> {
+    let layout = Layout {
+        generation: old.generation + 1,
+        shards: opener.shards,
+    };
+    let (from, to) = (logs(old.shards), logs(layout.shards));
+    tracing::warn!(
+        "Converting the data directory from {from} to {to}; the old files are kept as *.premigration.*"
+    );
+    let mut reported = None;
+    let report = |shard: usize, keys: usize| {
+        let step = Some((shard, keys / KEYS_PER_REPORT));
+        if std::mem::replace(&mut reported, step) != step {
+            let (shard, count) = (shard + 1, old.shards);
+            tracing::info!("Converting: reading log {shard} of {count}, {keys} keys so far");
+        }
+    };
+    let loaded = load(disk, old, opener, report).await?;
+    let keys = match write(disk, layout, loaded, opener).await {
+        Ok(keys) => keys,
+        Err(fault) => return Err(give_up(disk, old, fault).await),
+    };
+    set_aside(disk, layout, opener.now).await?;
+    tracing::info!("Converted {keys} keys to {to}");
+    Ok(layout)
+}
+
+fn logs(count: u16) -> String {
+    match count {
+        1 => "one log".into(),
+        _ => format!("{count} logs"),
+    }
+}
+
+/// Writes the generation `layout` and makes it count. Returns the number of keys.
+async fn write(
+    disk: &mut impl Disk,
+    layout: Layout,
+    loaded: Loaded,
+    opener: &Opener,
+) -> Result<usize, DirectoryFault> {
+    // Offsets can be added up for one log, but not divided among several.
+    let position = position::merge(&loaded.positions).filter(|_| layout.shards == 1);
+    // The new files belong to a run of their own. Otherwise a crash of the opener's run could pass for the clean shutdown before it.
+    let run = !opener.run;
+    let mut writer =
+        DirectoryWriter::with_layout(layout, &loaded.libraries, run, position.as_ref());
+    writer.is_closed = loaded.is_closed && layout.shards == 1;
+    let total: usize = loaded.keyspaces.iter().map(Keyspace::len).sum();
+    let mut written = 0;
+    for mut keyspace in loaded.keyspaces {
+        for (database, key) in keyspace.keys_where(|_, _| true) {
+            keyspace.select(database);
+            if let Some(entry) = keyspace.take_with_access(&key, opener.now.unix) {
+                writer.put(disk, &entry).await?;
+                written += 1;
+                if written % KEYS_PER_REPORT == 0 {
+                    let percent = written * 100 / total;
+                    tracing::info!("Converting: wrote {written} of {total} keys ({percent}%)");
+                }
+            }
+        }
+    }
+    writer.finish(disk).await?;
+    Ok(written)
+}
+
+/// Removes the new files after `fault`, so that they do not keep the disk full. Returns what to tell the operator.
+async fn give_up(disk: &mut impl Disk, old: Layout, mut fault: DirectoryFault) -> DirectoryFault {
+    // A replacement of the layout that reports an error may have taken place, and then the new files count.
+    if read_layout(disk).await != Ok(Some(old)) {
+        return fault;
+    }
+    // The next start removes what cannot be removed now.
+    let _ = clean(disk, old).await;
+    if let DirectoryFault::Disk(_, cause) = &mut fault
+        && cause.is_lack_of_room()
+    {
+        cause.message += ". Converting the data directory needs room for a second copy of the data. \
+                          The old files are unchanged: make room and start again";
+    }
+    fault
+}

@@ -1,0 +1,163 @@
+//! One replication position for the positions of several shards, so that a group can elect after its members were converted.
+
+use kevy_proto::replication::{Branch, History, HistoryId, Position};
+
+/// The position of all shards together: offsets and the starts of branches are added up.
+pub(super) fn merge(shards: &[Option<Position>]) -> Option<Position> {
+    if shards.iter().flatten().any(Position::is_doubtful) {
+        return Some(Position::doubtful());
+    }
+    let mut shards: Vec<Position> = shards.iter().cloned().collect::<Option<_>>()?;
+    if shards.iter().all(|shard| shard.history.is_unknown()) {
+        return Some(Position::empty());
+    }
+    for shard in &mut shards {
+        // A replica knows branches of its primary that it has not reached.
+        shard.history.cut(shard.offset);
+    }
+    Some(add_up(&shards).unwrap_or_else(Position::doubtful))
+}
+
+/// Returns nothing if the shards have entries of unrelated histories.
+fn add_up(shards: &[Position]) -> Option<Position> {
+    let offset = sum(shards.iter().map(|shard| shard.offset))?;
+    let newest = shards
+        .iter()
+        .map(|shard| &shard.history)
+        .filter(|history| shards.iter().all(|shard| leads_through(history, shard)))
+        .max_by_key(|history| (history.tip().map(|tip| tip.epoch), history.branches().len()))?;
+    // A shard that lacks a branch wrote nothing in it, so there the branch starts where the next one does.
+    let mut starts: Vec<u64> = shards.iter().map(|shard| shard.offset).collect();
+    let mut branches = Vec::new();
+    for branch in newest.branches().iter().rev() {
+        let mut is_on_all = true;
+        for (start, shard) in starts.iter_mut().zip(shards) {
+            match find(&shard.history, branch.id) {
+                Some(own) => *start = own.start.min(*start),
+                None => is_on_all = false,
+            }
+        }
+        let start = sum(starts.iter().copied())?;
+        // Elections rank a member by its newest branch. One that only some shards have joined must not outrank a member that has
+        // all entries before it.
+        if is_on_all || start < offset {
+            branches.push(Branch { start, ..*branch });
+        }
+    }
+    let mut history = History::unknown();
+    for branch in branches.iter().rev() {
+        history.fork(branch.id, branch.epoch, branch.start);
+    }
+    let Some(epoch) = history.tip().map(|tip| tip.epoch) else {
+        return (offset == 0).then(Position::empty);
+    };
+    // Different states can have equal sums, so the state gets a branch that only equal states share.
+    history.fork(name_of_state(shards), epoch, offset);
+    Some(Position { history, offset })
+}
+
+fn sum(mut numbers: impl Iterator<Item = u64>) -> Option<u64> {
+    numbers.try_fold(0, u64::checked_add)
+}
+
+fn find(history: &History, id: HistoryId) -> Option<&Branch> {
+    history.branches().iter().find(|branch| branch.id == id)
+}
+
+/// Whether `history` has the branch of the shard's last entry, or a later one of that shard.
+fn leads_through(history: &History, shard: &Position) -> bool {
+    let branches = shard.history.branches();
+    let last_written = branches
+        .iter()
+        .rposition(|branch| branch.start < shard.offset);
+    let mut since = branches[last_written.unwrap_or(0)..].iter();
+    shard.offset == 0 || since.any(|branch| find(history, branch.id).is_some())
+}
+
+/// The 128-bit FNV-1a hash of each shard's offset and the branch of its last entry. All members must compute the same, in any release.
+fn name_of_state(shards: &[Position]) -> HistoryId {
+    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = (1 << 88) + 0x13b;
+    let bytes = shards.iter().flat_map(|Position { history, offset }| {
+        // Keys that came from elsewhere have no entry. The first branch names them.
+        let first = history.branches().first().filter(|_| *offset > 0);
+        let branch = history.branch_of_entry(*offset).or(first);
+        let id = branch.map_or(0, |branch| branch.id.0);
+        id.to_le_bytes().into_iter().chain(offset.to_le_bytes())
+    });
+    HistoryId(bytes.fold(BASIS, |hash, byte| {
+        (hash ^ u128::from(byte)).wrapping_mul(PRIME)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::replication::Epoch;
+
+    /// A position whose branches are named after their epochs.
+    fn at(offset: u64, branches: &[(u64, u64)]) -> Position {
+        let mut history = History::unknown();
+        for &(epoch, start) in branches {
+            history.fork(HistoryId(epoch.into()), Epoch(epoch), start);
+        }
+        Position { history, offset }
+    }
+
+    fn merged(shards: [Position; 2]) -> Position {
+        merge(&shards.map(Some)).expect("all shards have one")
+    }
+
+    fn outline(position: &Position) -> (u64, Vec<(u64, u64)>) {
+        let branches = position.history.branches().iter();
+        (
+            position.offset,
+            branches.map(|of| (of.epoch.0, of.start)).collect(),
+        )
+    }
+
+    #[test]
+    fn offsets_and_starts_are_added_up() {
+        let both = merged([at(9, &[(1, 0), (2, 5)]), at(4, &[(1, 0), (2, 3)])]);
+        assert_eq!(outline(&both), (13, vec![(1, 0), (2, 8), (2, 13)]));
+        let one_behind = merged([at(2, &[(1, 0), (2, 3)]), at(9, &[(1, 0), (2, 5)])]);
+        assert_eq!(outline(&one_behind), (11, vec![(1, 0), (2, 7), (2, 11)]));
+    }
+
+    #[test]
+    fn a_branch_without_entries_counts_only_if_all_shards_have_joined_it() {
+        let some = merged([at(5, &[(1, 0), (2, 5)]), at(2, &[(1, 0), (2, 3)])]);
+        assert_eq!(outline(&some), (7, vec![(1, 0), (1, 7)]));
+        let all = merged([at(5, &[(1, 0), (2, 5)]), at(3, &[(1, 0), (2, 3)])]);
+        assert_eq!(outline(&all), (8, vec![(1, 0), (2, 8), (2, 8)]));
+    }
+
+    #[test]
+    fn only_equal_states_share_their_last_branch() {
+        let name = |shards| merged(shards).history.tip().map(|tip| tip.id);
+        let state = name([at(5, &[(1, 0)]), at(3, &[(1, 0)])]);
+        assert_eq!(
+            state,
+            name([at(5, &[(1, 0), (2, 5)]), at(3, &[(1, 0), (2, 3)])])
+        );
+        assert_ne!(state, name([at(3, &[(1, 0)]), at(5, &[(1, 0)])]));
+        assert_ne!(state, name([at(5, &[(2, 0)]), at(3, &[(2, 0)])]));
+        assert_ne!(
+            name([at(1, &[(1, 1)]), at(1, &[(1, 1)])]),
+            name([at(1, &[(2, 1)]), at(1, &[(2, 1)])])
+        );
+    }
+
+    #[test]
+    fn doubtful_missing_and_empty_positions_stay_so() {
+        let (known, doubtful) = (at(5, &[(1, 0)]), Position::doubtful());
+        assert_eq!(merged([known.clone(), doubtful.clone()]), doubtful);
+        assert_eq!(merged([known.clone(), at(5, &[(2, 0)])]), doubtful);
+        assert_eq!(merge(&[None, Some(doubtful.clone())]), Some(doubtful));
+        assert_eq!(merge(&[Some(known), None]), None);
+        assert_eq!(
+            merged([Position::empty(), Position::empty()]),
+            Position::empty()
+        );
+    }
+}

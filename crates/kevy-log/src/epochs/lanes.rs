@@ -1,0 +1,235 @@
+//! One lane for each store, in which its commits wait for the log.
+//!
+//! Every commit gets an *epoch*, and none gets a lower one than a commit that it depends on. So the commits up to any epoch are a
+//! prefix of the history. At most two epochs are live: the open one, and the one before while it is being closed.
+//!
+//! * A commit on one store reads the open epoch under its lane's lock, while it still holds the store's latch.
+//! * Commits on several stores *pin* the open epoch, which cannot be collected until all of them are in their lanes.
+//! * The collector opens the next epoch, and takes the closed one out of the lanes once it has no pins. It needs no latch, so a
+//!   slow command does not hold it up.
+//!
+//! `tests/epoch_model.rs` compiles this file against loom.
+
+use super::records::Records;
+use super::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard, order};
+use bytes::BytesMut;
+use crossbeam_utils::CachePadded;
+use kevy_proto::log::{RequestList, Requests};
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+
+/// The lanes of a process. `N` is what its host notes beside the effects of a store.
+#[derive(Debug)]
+pub struct Lanes<N = ()> {
+    /// The open epoch. The first is 1.
+    open: CachePadded<AtomicU64>,
+    /// The epoch before the open one has not been collected.
+    is_closing: AtomicBool,
+    /// By the parity of an epoch: how many commits are still to come in it.
+    pins: CachePadded<[AtomicU64; 2]>,
+    /// The number of the next barrier.
+    barriers: AtomicU64,
+    /// A bit for each lane that may have records, so that collecting costs nothing for idle stores.
+    listed: Box<[CachePadded<AtomicU64>]>,
+    by_store: Box<[CachePadded<Mutex<Lane<N>>>]>,
+}
+
+#[derive(Debug, Default)]
+struct Lane<N> {
+    /// By the parity of the epoch.
+    epochs: [(Records, N); 2],
+    /// Its bit in `listed` is set.
+    is_listed: bool,
+}
+
+/// The commits of one closed epoch. It keeps its buffers when it is used again.
+#[derive(Debug, Default)]
+pub struct Closed {
+    epoch: u64,
+    /// The first `used` of them have records, and the others are empty.
+    stores: Vec<Records>,
+    used: usize,
+}
+
+impl<N: Default> Lanes<N> {
+    /// Empty lanes for so many stores.
+    pub fn new(stores: usize) -> Self {
+        let word = |_| CachePadded::new(AtomicU64::new(0));
+        let lane = |_| CachePadded::new(Mutex::new(Lane::default()));
+        Self {
+            open: CachePadded::new(AtomicU64::new(1)),
+            is_closing: AtomicBool::new(false),
+            pins: CachePadded::new([AtomicU64::new(0), AtomicU64::new(0)]),
+            barriers: AtomicU64::new(0),
+            listed: (0..stores.div_ceil(64)).map(word).collect(),
+            by_store: (0..stores).map(lane).collect(),
+        }
+    }
+
+    /// The open epoch. No commit so far has a later one.
+    #[inline]
+    pub fn open(&self) -> u64 {
+        self.open.load(SeqCst)
+    }
+
+    /// Keeps the open epoch from being collected until [`Lanes::unpin`] was called `count` times. Returns it.
+    pub fn pin(&self, count: u64) -> u64 {
+        loop {
+            let epoch = self.open();
+            self.pins[parity(epoch)].fetch_add(count, SeqCst);
+            order();
+            // The collector looks at the pins after it has opened the next epoch, so it cannot miss these.
+            if self.open() == epoch {
+                return epoch;
+            }
+            self.pins[parity(epoch)].fetch_sub(count, SeqCst);
+        }
+    }
+
+    /// One of the commits for which `epoch` was pinned is in its lane, or will not come. The caller must collect afterwards.
+    pub fn unpin(&self, epoch: u64) {
+        let before = self.pins[parity(epoch)].fetch_sub(1, SeqCst);
+        assert!(before > 0, "the epoch is pinned");
+    }
+
+    /// Reserves numbers for the barriers of a unit that holds the latches of all their stores. Returns the first.
+    pub fn reserve_barriers(&self, count: u64) -> u64 {
+        self.barriers.fetch_add(count, Relaxed)
+    }
+
+    /// Moves what a unit has staged in a latched store to its lane. The caller must collect afterwards.
+    ///
+    /// `choose` gets the open epoch, and returns the commit's epoch: the open one, or a pinned one.
+    /// Returns that epoch, and the length of its records in this lane before the commit.
+    #[inline]
+    pub fn commit(
+        &self,
+        store: usize,
+        (staged, first_barrier): (&mut Records, u64),
+        choose: impl FnOnce(u64) -> u64,
+        note: impl FnOnce(&mut N),
+    ) -> (u64, usize) {
+        let mut lane = self.lock(store);
+        // The lane is listed before the epoch is read. A collector that closes this epoch therefore waits for the lane's lock.
+        if !lane.is_listed {
+            lane.is_listed = true;
+            self.listed[store / 64].fetch_or(1 << (store % 64), SeqCst);
+            order();
+        }
+        let open = self.open();
+        let epoch = choose(open);
+        debug_assert!(epoch + 1 >= open, "only two epochs are live");
+        let (records, noted) = &mut lane.epochs[parity(epoch)];
+        let before = records.len_bytes();
+        records.append(staged, first_barrier);
+        note(noted);
+        (epoch, before)
+    }
+
+    /// Whether some commit has not been collected.
+    #[inline]
+    pub fn has_commits(&self) -> bool {
+        self.listed.iter().any(|word| word.load(SeqCst) != 0)
+    }
+
+    /// Closes an epoch, even an empty one, and moves its commits into `closed`. Returns false if it is still pinned; the next call
+    /// then goes on with the same epoch. `take` gets the note and the length of each lane that had records.
+    ///
+    /// Only one thread may collect at a time. Two calls that return true take all commits from before the first.
+    pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
+        assert_eq!(closed.used, 0, "the last epoch was cleared");
+        if !self.is_closing.load(Relaxed) {
+            self.open.fetch_add(1, SeqCst);
+        }
+        order();
+        let epoch = self.open() - 1;
+        let is_pinned = self.pins[parity(epoch)].load(SeqCst) > 0;
+        self.is_closing.store(is_pinned, Relaxed);
+        if is_pinned {
+            return false;
+        }
+        closed.epoch = epoch;
+        for (at, word) in self.listed.iter().enumerate() {
+            let mut bits = word.load(SeqCst);
+            while bits != 0 {
+                let bit = bits.trailing_zeros();
+                bits &= bits - 1;
+                let mut lane = self.lock(at * 64 + bit as usize);
+                let (records, note) = &mut lane.epochs[parity(epoch)];
+                if !records.is_empty() {
+                    take(note, records.len_bytes());
+                    closed.exchange(records);
+                }
+                if lane.epochs[parity(epoch + 1)].0.is_empty() {
+                    lane.is_listed = false;
+                    word.fetch_and(!(1 << bit), SeqCst);
+                }
+            }
+        }
+        true
+    }
+
+    #[inline]
+    fn lock(&self, store: usize) -> MutexGuard<'_, Lane<N>> {
+        // A panic ends the process, or poisons the whole embedded store.
+        let lane = self.by_store[store].lock();
+        lane.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Closed {
+    /// The epoch.
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// Whether the epoch had no effects.
+    pub fn is_empty(&self) -> bool {
+        self.used == 0
+    }
+
+    /// The effects of each store.
+    pub fn stores(&self) -> impl Iterator<Item = Requests<'_>> {
+        self.stores[..self.used].iter().map(Records::requests)
+    }
+
+    /// At least the length of its entry.
+    pub fn entry_bytes(&self) -> usize {
+        /// The kind of an entry, and the longest count.
+        const HEAD_BYTES: usize = 11;
+        HEAD_BYTES + self.stores().map(|of| of.bytes().len()).sum::<usize>()
+    }
+
+    /// Takes the effects out if all of them lie in one buffer that can become a frame.
+    pub fn take_long(&mut self) -> Option<RequestList> {
+        match &mut self.stores[..self.used] {
+            [only] => only.take_long(),
+            _ => None,
+        }
+    }
+
+    /// Appends all effects as one entry, in an order in which a single thread could have made them.
+    pub fn push_entry(&self, out: &mut BytesMut) {
+        Records::push_entry(&self.stores[..self.used], out);
+    }
+
+    /// Forgets the effects.
+    pub fn clear(&mut self) {
+        self.stores[..self.used].iter_mut().for_each(Records::clear);
+        self.used = 0;
+    }
+
+    /// Takes the records of a lane, which gets an empty buffer.
+    fn exchange(&mut self, records: &mut Records) {
+        if self.used == self.stores.len() {
+            self.stores.push(Records::default());
+        }
+        std::mem::swap(&mut self.stores[self.used], records);
+        self.used += 1;
+    }
+}
+
+#[inline]
+fn parity(epoch: u64) -> usize {
+    (epoch % 2) as usize
+}

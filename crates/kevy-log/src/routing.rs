@@ -1,0 +1,114 @@
+//! Finds the stores that a logged effect concerns. A log does not depend on the shard count, so each reader sorts it into its own stores.
+//!
+//! These items are internal to kevy, and may change.
+
+use crate::replay::{Effect, changes_libraries};
+use kevy_engine::Keyspace;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{DERIVE, key_of_effect, split_effect};
+use kevy_proto::resp::Args;
+use kevy_proto::slot::SlotMap;
+
+/// Where an effect is applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// In this store alone.
+    One(ShardId),
+    /// In this store, while it [borrows](with_loans) keys of others. All earlier effects on these must have been applied.
+    Borrowing(ShardId),
+    /// In every store, each by itself.
+    Every,
+    /// It changes the function libraries, which no store holds.
+    Libraries,
+}
+
+/// The keyspaces of a reader's stores.
+pub trait Keyspaces {
+    /// The keyspace of one store.
+    fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
+}
+
+impl Keyspaces for [Keyspace] {
+    fn keyspace(&mut self, id: ShardId) -> &mut Keyspace {
+        &mut self[id.index()]
+    }
+}
+
+/// Where `effect` is applied among the stores of `map`.
+#[inline]
+pub fn route(map: SlotMap, effect: Args<'_>) -> Route {
+    let Some(key) = key_of_effect(effect) else {
+        return if changes_libraries(effect) {
+            Route::Libraries
+        } else {
+            Route::Every
+        };
+    };
+    let host = map.owner_of_key(key);
+    if names_other_keys(effect) && !foreign_keys(map, effect, host).is_empty() {
+        Route::Borrowing(host)
+    } else {
+        Route::One(host)
+    }
+}
+
+/// Whether the effect uses more keys than the one that it is about.
+#[inline]
+fn names_other_keys(effect: Args<'_>) -> bool {
+    matches!(split_effect(effect).1.at(0), b"RENAME" | DERIVE)
+}
+
+/// The keys of an effect that lie in other stores than `host`, each once.
+fn foreign_keys(map: SlotMap, effect: Args<'_>, host: ShardId) -> Vec<(ShardId, &[u8])> {
+    // An effect that is no command fails when it is applied.
+    let Ok(Effect { command, args, .. }) = Effect::parse(effect) else {
+        return Vec::new();
+    };
+    let mut positions = Vec::new();
+    command.keys.positions(args, &mut positions);
+    let mut keys: Vec<_> = positions
+        .into_iter()
+        .filter_map(|at| args.get(at))
+        .map(|key| (map.owner_of_key(key), key))
+        .filter(|(owner, _)| *owner != host)
+        .collect();
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
+
+/// The other stores than that of its key from which `effect` borrows.
+#[inline]
+pub fn lenders(map: SlotMap, effect: Args<'_>) -> Vec<ShardId> {
+    let Some(key) = key_of_effect(effect).filter(|_| names_other_keys(effect)) else {
+        return Vec::new();
+    };
+    let keys = foreign_keys(map, effect, map.owner_of_key(key));
+    let mut lenders: Vec<_> = keys.into_iter().map(|(owner, _)| owner).collect();
+    lenders.dedup();
+    lenders
+}
+
+/// Calls `apply` while the store `host` holds the keys that `effect` needs of other stores. A loan moves only a pointer.
+pub fn with_loans<K: Keyspaces + ?Sized, R>(
+    stores: &mut K,
+    (map, host): (SlotMap, ShardId),
+    effect: Args<'_>,
+    apply: impl FnOnce(&mut K) -> R,
+) -> R {
+    let (keys, (database, _)) = (foreign_keys(map, effect, host), split_effect(effect));
+    stores.keyspace(host).select(database);
+    for &(owner, key) in &keys {
+        stores.keyspace(owner).select(database);
+        if let Some(loan) = stores.keyspace(owner).lend(key) {
+            stores.keyspace(host).accept_loan(loan);
+        }
+    }
+    let applied = apply(stores);
+    stores.keyspace(host).select(database);
+    for &(owner, key) in &keys {
+        let returned = stores.keyspace(host).give_back(key);
+        stores.keyspace(owner).take_back(returned);
+    }
+    applied
+}

@@ -1,0 +1,329 @@
+//! From the lanes into the log, and on until replies may tell of it (decision 0021).
+//!
+//! Any shard does this, under the log's lock. Each closed epoch becomes one entry, which is atomic on disk and on replicas.
+
+use super::Event;
+use super::log::{Appended, Log};
+use super::replicated::Replicated;
+use crate::base::{Caller, Env, Mutation, Reply};
+use crate::store::{Stores, UnstableKeys};
+use bytes::{Bytes, BytesMut};
+use kevy_config::AppendFsync;
+use kevy_log::epochs::Closed;
+use kevy_member::Written;
+use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
+use kevy_proto::time::Instant;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Under `everysec` nothing is acknowledged while a commit of this age is not durable. That bounds what a power loss costs.
+const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
+/// Commits within this time count as one for that.
+const AGE_RESOLUTION: Duration = Duration::from_millis(50);
+/// How many sets of buffers are kept for the next epochs.
+const SPARE_EPOCHS: usize = 2;
+
+/// What of the log replies cannot tell of yet.
+#[derive(Debug, Default)]
+pub(super) struct Unsettled {
+    /// The last epoch that is in the log.
+    logged: u64,
+    /// Something was logged without the lanes while this epoch was open, so it has to be closed even if it is empty.
+    forced: u64,
+    /// What was logged in that way.
+    direct: Changes,
+    /// In order. Backpressure from the log and from replicas bounds them.
+    epochs: VecDeque<LoggedEpoch>,
+    /// Under `everysec`: since when the log up to each position has waited to become durable.
+    ages: VecDeque<(Instant, u64)>,
+    /// The first and the last of `epochs` when the unstable keys were last published.
+    told_keys: Option<(u64, u64)>,
+    /// Who is answered once the log is durable up to a position, in order.
+    callers: VecDeque<(u64, Caller)>,
+    spare: Vec<Closed>,
+}
+
+#[derive(Debug)]
+struct LoggedEpoch {
+    epoch: u64,
+    /// Where the log ends behind it.
+    end: u64,
+    changes: Changes,
+}
+
+/// Effects, whose keys are looked for only if the log stalls.
+#[derive(Debug, Default)]
+struct Changes {
+    closed: Closed,
+    entries: Vec<Bytes>,
+    /// They concern every key.
+    is_all: bool,
+}
+
+impl Changes {
+    fn requests(&self) -> impl Iterator<Item = Requests<'_>> {
+        let entries = self.entries.iter().flat_map(|entry| Entries::of(entry));
+        let effects = entries.filter_map(|entry| match entry {
+            Ok(Entry::Effects(requests)) => Some(requests),
+            _ => None,
+        });
+        effects.chain(self.closed.stores())
+    }
+}
+
+impl Unsettled {
+    pub(super) fn check(&self, end: u64) {
+        assert!(self.epochs.iter().is_sorted_by_key(|of| (of.epoch, of.end)));
+        let last = self.epochs.back();
+        assert!(last.is_none_or(|last| last.end <= end && last.epoch <= self.logged));
+    }
+
+    pub(super) fn logged(&self) -> u64 {
+        self.logged
+    }
+}
+
+impl Log {
+    /// Up to where the log survives a power loss.
+    pub(crate) fn stable(&self) -> u64 {
+        self.journal.synced()
+    }
+
+    /// Up to where the log survives a kill of the process.
+    pub(crate) fn written(&self) -> u64 {
+        self.journal.written()
+    }
+
+    /// Up to where the log survives what `appendfsync` promises to survive.
+    pub(crate) fn safe(&self) -> u64 {
+        if self.is_always() {
+            self.stable()
+        } else {
+            self.written()
+        }
+    }
+
+    /// Logs all commits up to now. Returns false if a pinned epoch is in the way; whoever unpins it then calls this again.
+    pub(crate) fn collect(&mut self, env: &Env, stores: &Stores) -> bool {
+        let wanted = stores.lanes().open();
+        while self.unsettled.logged < wanted
+            && (stores.lanes().has_commits() || self.unsettled.logged < self.unsettled.forced)
+        {
+            let mut closed = self.unsettled.spare.pop().unwrap_or_default();
+            let mut written = Written::default();
+            if !stores.collect(&mut closed, &mut written) {
+                self.unsettled.spare.push(closed);
+                return false;
+            }
+            self.log_closed(env, closed, written);
+        }
+        true
+    }
+
+    /// Whether every commit of the epochs up to this one is in the log, as far as it has been made.
+    pub(crate) fn has_logged(&self, stores: &Stores, epoch: u64) -> bool {
+        self.unsettled.logged >= epoch || !stores.lanes().has_commits()
+    }
+
+    fn log_closed(&mut self, env: &Env, mut closed: Closed, written: Written) {
+        let epoch = closed.epoch();
+        let mut changes = if epoch == self.unsettled.forced {
+            std::mem::take(&mut self.unsettled.direct)
+        } else {
+            Changes::default()
+        };
+        if let Some(long) = closed.take_long() {
+            let entry = self.journal.append_long(Self::time_of_frame(env), long);
+            changes.entries.push(entry.clone());
+            self.stream(env, entry, written);
+        } else if self.is_streamed && !closed.is_empty() {
+            let mut entry = BytesMut::with_capacity(closed.entry_bytes());
+            closed.push_entry(&mut entry);
+            self.append_entry(env, &entry);
+            self.stream(env, entry.freeze(), written);
+        } else if !closed.is_empty() {
+            self.journal.reserve(closed.entry_bytes());
+            self.append(env, |out| closed.push_entry(out));
+        }
+        changes.closed = closed;
+        let (end, now, unsettled) = (self.end(), env.now().monotonic, &mut self.unsettled);
+        unsettled.logged = epoch;
+        unsettled.epochs.push_back(LoggedEpoch {
+            epoch,
+            end,
+            changes,
+        });
+        if self.fsync == AppendFsync::Everysec {
+            match unsettled.ages.back_mut() {
+                Some((since, last)) if now < *since + AGE_RESOLUTION => *last = end,
+                Some(_) | None => unsettled.ages.push_back((now, end)),
+            }
+        }
+    }
+
+    fn append_entry(&mut self, env: &Env, entry: &[u8]) {
+        self.journal.reserve(entry.len());
+        self.append(env, |out| out.extend_from_slice(entry));
+    }
+
+    /// Keeps the entry that was appended last for shard 0, which feeds the replicas.
+    fn stream(&mut self, env: &Env, entry: Bytes, written: Written) {
+        if self.is_streamed {
+            let end = self.end();
+            self.stream_offset += 1;
+            self.appended_bytes += entry.len();
+            self.appended.push_back(Appended { entry, end });
+            self.await_replicas(env, written);
+        }
+    }
+
+    /// Logs entries of the primary, one for one, so that the log counts what is applied. Returns the epoch that their readers wait for.
+    pub(crate) fn log_received<'a>(
+        &mut self,
+        env: &Env,
+        stores: &Stores,
+        entries: impl Iterator<Item = (&'a Bytes, Requests<'a>)>,
+    ) -> u64 {
+        for (payload, requests) in entries {
+            self.journal.reserve(payload.len());
+            self.append(env, |out| push_encoded_effects(out, &requests));
+            self.unsettled.direct.entries.push(payload.clone());
+        }
+        self.close_with_direct(env, stores)
+    }
+
+    /// Logs the first entry of an elected primary, which changes nothing. Returns the epoch that readers of any key wait for.
+    pub(crate) fn log_opening(&mut self, env: &Env, stores: &Stores) -> u64 {
+        let mut entry = BytesMut::new();
+        push_encoded_effects(&mut entry, &Requests::none());
+        self.append_entry(env, &entry);
+        self.stream(env, entry.freeze(), Written::default());
+        self.unsettled.direct.is_all = true;
+        self.close_with_direct(env, stores)
+    }
+
+    fn close_with_direct(&mut self, env: &Env, stores: &Stores) -> u64 {
+        self.unsettled.forced = stores.lanes().open();
+        self.collect(env, stores);
+        self.unsettled.forced
+    }
+
+    /// Answers `caller` once everything that is logged so far is durable.
+    pub(crate) fn tell_once_stable(&mut self, caller: Caller) {
+        self.request_sync();
+        self.unsettled.callers.push_back((self.end(), caller));
+        self.answer_callers(self.stable());
+    }
+
+    /// Answers those who wait for no more of the log than up to `position`.
+    #[inline]
+    pub(super) fn answer_callers(&mut self, position: u64) {
+        while let Some((_, caller)) = self
+            .unsettled
+            .callers
+            .pop_front_if(|(at, _)| *at <= position)
+        {
+            self.events.push(Event::Reply(caller, Reply::Done));
+        }
+    }
+
+    /// Moves the watermark as far as the log and the replicas allow, and wakes the shards that wait for it.
+    pub(crate) fn settle(&mut self, env: &mut Env, stores: &Stores) {
+        let stable = self.stable();
+        while self
+            .unsettled
+            .ages
+            .pop_front_if(|(_, end)| *end <= stable)
+            .is_some()
+        {}
+        self.answer_callers(stable);
+        let (settled, unsettled) = (self.settled(env), &mut self.unsettled);
+        let mut last = None;
+        while let Some(logged) = unsettled.epochs.pop_front_if(|of| of.end <= settled) {
+            last = Some(logged.epoch);
+            if unsettled.spare.len() < SPARE_EPOCHS {
+                let mut closed = logged.changes.closed;
+                closed.clear();
+                unsettled.spare.push(closed);
+            }
+        }
+        if let Some(epoch) = last {
+            stores.watermark().settle(epoch, |shard| env.wake(shard));
+        }
+        if self.is_stalled() || self.unsettled.told_keys.is_some() {
+            self.handle_stall(env, stores);
+        }
+    }
+
+    /// Up to where replies may tell of the log.
+    fn settled(&self, env: &Env) -> u64 {
+        let is_old =
+            |(since, _): &(Instant, u64)| *since + POWER_LOSS_WINDOW <= env.now().monotonic;
+        let is_overdue =
+            self.fsync == AppendFsync::Everysec && self.unsettled.ages.front().is_some_and(is_old);
+        let replicated = self.replicated.as_ref().map(Replicated::settled);
+        let here = if is_overdue {
+            self.stable()
+        } else if env.is_mutant(Mutation::ReplyBeforeWrite)
+            && !self.is_always()
+            && replicated.is_none()
+        {
+            u64::MAX
+        } else {
+            self.safe()
+        };
+        replicated.map_or(here, |replicated| replicated.min(here))
+    }
+
+    /// Whether the watermark may stand for long, because the log fails or replicas are missing.
+    #[inline]
+    fn is_stalled(&self) -> bool {
+        self.fault().is_some()
+            || self
+                .replicated
+                .as_ref()
+                .is_some_and(Replicated::has_abandoned)
+    }
+
+    #[cold]
+    fn handle_stall(&mut self, env: &mut Env, stores: &Stores) {
+        let (watermark, epochs) = (stores.watermark(), &self.unsettled.epochs);
+        let range = epochs
+            .front()
+            .zip(epochs.back())
+            .filter(|_| self.is_stalled());
+        let range = range.map(|(first, last)| (first.epoch, last.epoch));
+        if std::mem::replace(&mut self.unsettled.told_keys, range) != range {
+            watermark.set_unstable_keys(range.and_then(|_| self.unstable_keys()));
+        }
+        // A full disk may stay full for hours. Only under `always` do clients wait for it; otherwise they are disconnected.
+        if let Some((_, last)) = range
+            && self
+                .fault()
+                .is_some_and(kevy_log::DiskFault::is_lack_of_room)
+            && !self.is_always()
+            && !watermark.is_given_up(last)
+        {
+            watermark.give_up(last, |shard| env.wake(shard));
+        }
+    }
+
+    /// The keys that the unsettled epochs have changed, unless they may have changed any.
+    fn unstable_keys(&self) -> Option<UnstableKeys> {
+        let mut unstable = UnstableKeys {
+            epoch: self.unsettled.logged,
+            ..UnstableKeys::default()
+        };
+        let mut is_all = false;
+        for changes in self.unsettled.epochs.iter().map(|of| &of.changes) {
+            is_all |= changes.is_all;
+            for requests in changes.requests() {
+                requests.for_each(|effect| match crate::store::key_of(effect) {
+                    Some(key) => _ = unstable.keys.insert(key.to_vec()),
+                    None => is_all = true,
+                });
+            }
+        }
+        (!is_all).then_some(unstable)
+    }
+}

@@ -1,0 +1,253 @@
+//! How the shards share the log: its lock, and what they may know of it without the lock.
+
+use super::log::Log;
+use super::{Durability, Event, SaveReport};
+use crate::base::Env;
+use crate::store::Store;
+use crossbeam_utils::CachePadded;
+use kevy_log::{DiskFault, DiskOperation};
+use kevy_proto::time::Instant;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU8, AtomicU64};
+
+/// The bits of [`SharedLog::state`].
+const IS_ALWAYS: u8 = 1;
+const AWAITS_REPLICAS: u8 = 1 << 1;
+const HAS_FAULT: u8 = 1 << 2;
+const IS_CONGESTED: u8 = 1 << 3;
+const IS_SAVING: u8 = 1 << 4;
+const IS_RELOADING: u8 = 1 << 5;
+
+/// From this size on, entries that wait for the stream wake shard 0 although no replica is connected.
+const UNSTREAMED_BYTES: usize = 1024 * 1024;
+
+/// The log of the node.
+#[derive(Debug, Default)]
+pub(super) struct SharedLog {
+    /// Set while it is open.
+    log: CachePadded<Mutex<Option<Log>>>,
+    /// Facts that seldom change, as of the last time that the lock was released.
+    state: AtomicU8,
+    fault: Mutex<Option<DiskFault>>,
+    /// The changes of all stores, and what their derived effects have read, as of each shard's last cron.
+    changes: AtomicU64,
+    derived_bytes: AtomicU64,
+    changes_saved: AtomicU64,
+}
+
+/// The log under its lock.
+#[derive(Debug)]
+pub(crate) struct LogGuard<'a> {
+    log: MappedMutexGuard<'a, Log>,
+    shared: &'a SharedLog,
+}
+
+impl Deref for LogGuard<'_> {
+    type Target = Log;
+
+    fn deref(&self) -> &Log {
+        &self.log
+    }
+}
+
+impl DerefMut for LogGuard<'_> {
+    fn deref_mut(&mut self) -> &mut Log {
+        &mut self.log
+    }
+}
+
+impl Drop for LogGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        let log = &self.log;
+        let bit = |is_set, bit| u8::from(is_set) * bit;
+        let state = bit(log.is_always(), IS_ALWAYS)
+            | bit(log.awaits_replicas(), AWAITS_REPLICAS)
+            | bit(log.fault().is_some(), HAS_FAULT)
+            | bit(log.is_congested(), IS_CONGESTED)
+            | bit(log.is_saving(), IS_SAVING)
+            | bit(log.is_reloading(), IS_RELOADING);
+        if state != self.shared.state.load(Relaxed) || state & HAS_FAULT != 0 {
+            *self.shared.fault.lock() = log.fault().cloned();
+            self.shared.state.store(state, Release);
+        }
+    }
+}
+
+impl SharedLog {
+    #[inline]
+    pub(super) fn lock(&self) -> Option<LogGuard<'_>> {
+        let log = MutexGuard::try_map(self.log.lock(), Option::as_mut).ok()?;
+        Some(LogGuard { log, shared: self })
+    }
+
+    pub(super) fn open(&self, log: Log) {
+        *self.log.lock() = Some(log);
+        drop(self.lock());
+    }
+
+    pub(super) fn close(&self) {
+        let log = self.log.lock().take();
+        self.state.store(0, Release);
+        drop(log);
+    }
+
+    #[inline]
+    fn has(&self, bit: u8) -> bool {
+        self.state.load(Acquire) & bit != 0
+    }
+}
+
+impl Log {
+    #[inline]
+    pub(crate) fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// Whether shard 0 should take the new entries of the stream now, and not in its next cron.
+    pub(crate) fn has_news_for_stream(&self) -> bool {
+        self.is_streamed && (self.has_readers || self.appended_bytes >= UNSTREAMED_BYTES)
+    }
+}
+
+impl Durability {
+    /// Whether this shard logs the effects of its commands.
+    #[inline]
+    pub(crate) fn has_log(&self) -> bool {
+        self.has_log
+    }
+
+    /// Locks the log, if it is open.
+    #[inline]
+    pub(crate) fn log(&self) -> Option<LogGuard<'_>> {
+        self.has_log.then(|| self.shared.log.lock())?
+    }
+
+    /// The same on shard 0 alone, which does all that is not writing frames.
+    #[inline]
+    pub(crate) fn own_log(&self) -> Option<LogGuard<'_>> {
+        self.is_owner.then(|| self.log())?
+    }
+
+    /// Whether everything is to be durable before it is told (`appendfsync always`).
+    #[inline]
+    pub(super) fn is_always(&self) -> bool {
+        self.shared.log.has(IS_ALWAYS)
+    }
+
+    /// Whether replies wait for replicas or a lease.
+    #[inline]
+    pub(crate) fn awaits_replicas(&self) -> bool {
+        self.shared.log.has(AWAITS_REPLICAS)
+    }
+
+    /// Whether a snapshot is under way, or about to be.
+    #[inline]
+    pub(crate) fn is_snapshot_active(&self) -> bool {
+        self.shared.log.has(IS_SAVING)
+    }
+
+    /// The same, or somebody wants the files to be read again.
+    #[inline]
+    pub(crate) fn has_work_on_files(&self) -> bool {
+        self.shared.log.has(IS_SAVING | IS_RELOADING)
+    }
+
+    /// Whether the log or a snapshot holds so much back that clients must wait.
+    #[inline]
+    pub(crate) fn is_log_congested(&self) -> bool {
+        self.shared.log.has(IS_CONGESTED) || self.is_walk_congested()
+    }
+
+    /// Whether the disk fails.
+    #[inline]
+    pub(crate) fn has_log_fault(&self) -> bool {
+        self.shared.log.has(HAS_FAULT) || self.startup_fault().is_some()
+    }
+
+    /// What is wrong with the disk, if something is.
+    #[inline]
+    pub(crate) fn log_fault(&self) -> Option<DiskFault> {
+        let fault = || self.shared.log.fault.lock().clone();
+        self.has_log_fault()
+            .then(|| fault().or_else(|| self.startup_fault().cloned()))?
+    }
+
+    /// Whether this shard has used the log last, and so has to see to its next write or sync.
+    #[inline]
+    pub(crate) fn attends_log(&self) -> bool {
+        self.is_owner || self.is_attending
+    }
+
+    /// This shard has collected commits, or has learned that an operation has ended.
+    #[inline]
+    pub(crate) fn attend_log(&mut self) {
+        self.is_attending = true;
+    }
+
+    /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
+    pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
+        if !self.attends_log() || self.has_torn_tail() {
+            return None;
+        }
+        let now = env.now().monotonic;
+        self.log_deadline = None;
+        self.is_attending = false;
+        let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
+        let operation = if self.is_owner {
+            log.journal.poll_operation(now)
+        } else {
+            log.journal.poll_segment(now)
+        };
+        if operation.is_some() {
+            log.operations += 1;
+            self.is_attending = true;
+        } else if self.is_owner {
+            self.log_deadline = log.disk_deadline();
+        } else {
+            // A deadline that has passed is shard 0's, such as that for another attempt to begin a segment.
+            self.log_deadline = log.journal.deadline().filter(|at| *at > now);
+        }
+        operation
+    }
+
+    /// When the log needs a turn of this shard at the latest.
+    #[inline]
+    pub(crate) fn log_deadline(&self) -> Option<Instant> {
+        self.log_deadline
+    }
+
+    /// Adds what this shard's latched store has changed to the counts of the node. Once a cron.
+    pub(crate) fn count_changes(&mut self, store: &mut Store) {
+        let shared = &self.shared.log;
+        let before = std::mem::replace(&mut self.counted_changes, store.changes());
+        shared.changes.fetch_add(store.changes() - before, Relaxed);
+        (shared.derived_bytes).fetch_add(store.keyspace.take_derived_bytes(), Relaxed);
+    }
+
+    /// On shard 0: looks whether a snapshot is due.
+    pub(crate) fn want_snapshot_if_due(&self, env: &Env) {
+        let shared = &self.shared.log;
+        if let Some(mut log) = self.own_log() {
+            let derived_bytes = shared.derived_bytes.swap(0, Relaxed);
+            log.want_snapshot_if_due(env, shared.changes.load(Relaxed), derived_bytes);
+        }
+    }
+
+    /// What shard 0 knows of the snapshots and the log.
+    pub(crate) fn persistence_report(&self, env: &Env) -> Option<SaveReport> {
+        let (log, shared) = (self.own_log()?, &self.shared.log);
+        shared.changes_saved.store(log.changes_saved(), Relaxed);
+        Some(SaveReport {
+            has_write_fault: self.has_log_fault(),
+            ..log.save_report(env, shared.changes.load(Relaxed))
+        })
+    }
+
+    /// How many changes the last snapshot held at shard 0's last report.
+    pub(crate) fn changes_saved(&self) -> u64 {
+        self.shared.log.changes_saved.load(Relaxed)
+    }
+}

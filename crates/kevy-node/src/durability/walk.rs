@@ -1,0 +1,312 @@
+//! A snapshot of all stores at one moment, for a file or for replicas.
+//!
+//! It begins with every store latched. Then each shard walks over its own keys, a few in each turn, and queues the effects that
+//! rebuild them. Shard 0 takes these out, and its file or its replicas set the pace.
+
+use super::Durability;
+use crate::base::{Env, NodeEvent};
+use crate::store::{Store, Stores};
+use kevy_engine::Effects;
+use kevy_engine::keyspace::SnapshotProgress;
+use kevy_proto::ids::ShardId;
+use kevy_proto::time::Instant;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+/// How many keys a step takes.
+const ENTRIES_PER_STEP: usize = 64;
+/// How long a turn walks, unless turns are long anyway.
+const TIME_PER_TURN: Duration = Duration::from_micros(300);
+/// How many times as long a walk for a file then leaves the shard to its clients.
+const REST_FACTOR: u32 = 3;
+/// By how much long turns stretch that time at most.
+const STRETCH_MAX: u32 = 128;
+/// How many steps a turn takes at most in [`TIME_PER_TURN`].
+const STEPS_PER_TURN: usize = 32;
+/// By how much the keys may grow in small pages during a walk: one huge page.
+const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
+/// How many bytes of effects may wait for shard 0, and how long a shard rests when there are more.
+const QUEUED_BYTES: usize = 512 * 1024;
+const FULL_REST: Duration = Duration::from_millis(1);
+/// How many buffers are kept for reuse, and the most effects of one. A new buffer would grow through many size classes.
+const SPARE: (usize, usize) = (64, 64 * 1024);
+/// What clients change ahead of the walk waits in the store. Under `maxmemory` its limit is this part of the keys' memory, and at
+/// least so many bytes. At the limit clients are no longer read.
+const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
+/// The same without `maxmemory`.
+const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
+
+/// What all shards know of the walk.
+#[derive(Debug, Default)]
+pub(crate) struct SharedWalk {
+    /// Counts the beginnings and ends of walks. It changes under the queue's lock.
+    number: AtomicU64,
+    queue: Mutex<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    steps: VecDeque<Effects>,
+    bytes: usize,
+    spare: Vec<Effects>,
+    /// How many stores have not been walked to their end, and the keys of the others.
+    left: usize,
+    keys: u64,
+    is_gone: bool,
+    is_for_file: bool,
+}
+
+/// The walk under way, on shard 0. Dropping it ends the walk.
+#[derive(Debug)]
+pub(crate) struct Walk(Arc<SharedWalk>);
+
+/// What a walk has brought.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Walked {
+    /// The effects of one step.
+    Step,
+    Nothing,
+    /// All effects were taken, for so many keys.
+    Complete(u64),
+    /// All keys were removed, so nobody needs this snapshot.
+    Gone,
+}
+
+/// One shard's part in walks.
+#[derive(Debug, Default)]
+pub(super) struct Walker {
+    /// The number of the walk when the shard last looked at its store.
+    seen: u64,
+    /// When it takes its next step, if its store is being walked.
+    due: Option<Instant>,
+    last_turn: Duration,
+    /// The memory of the keys when the walk began.
+    used_bytes_before: usize,
+    /// The queue is full, and the store is at its limit.
+    is_full: bool,
+}
+
+/// One turn's share of a walk.
+#[derive(Debug)]
+pub(crate) struct Stint {
+    began: Instant,
+    time: Duration,
+    steps_left: usize,
+}
+
+impl Walk {
+    /// Hands the effects of the next step to `take`.
+    pub(crate) fn poll(&self, take: impl FnOnce(&Effects)) -> Walked {
+        let mut queue = self.0.queue.lock();
+        if queue.is_gone {
+            return Walked::Gone;
+        }
+        let Some(mut effects) = queue.steps.pop_front() else {
+            return if queue.left == 0 {
+                Walked::Complete(queue.keys)
+            } else {
+                Walked::Nothing
+            };
+        };
+        let bytes = effects.encoded().bytes().len();
+        queue.bytes -= bytes;
+        drop(queue);
+        take(&effects);
+        effects.clear();
+        let mut queue = self.0.queue.lock();
+        if queue.spare.len() < SPARE.0 && bytes <= SPARE.1 {
+            queue.spare.push(effects);
+        }
+        Walked::Step
+    }
+
+    pub(crate) fn has_steps(&self) -> bool {
+        !self.0.queue.lock().steps.is_empty()
+    }
+
+    /// Whether no further step will come.
+    pub(crate) fn is_over(&self) -> bool {
+        let queue = self.0.queue.lock();
+        queue.is_gone || queue.left == 0
+    }
+}
+
+impl Drop for Walk {
+    fn drop(&mut self) {
+        let mut queue = self.0.queue.lock();
+        self.0.number.fetch_add(1, SeqCst);
+        *queue = Queue::default();
+    }
+}
+
+impl SharedWalk {
+    /// Begins a walk over one store, or over all. Every store is latched.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        env: &mut Env,
+        stores: &mut Stores,
+        only: Option<ShardId>,
+        is_for_file: bool,
+    ) -> Walk {
+        let shared = Arc::clone(self);
+        let mut queue = shared.queue.lock();
+        let number = shared.number.fetch_add(1, SeqCst) + 1;
+        assert!(number % 2 == 1, "one walk runs at a time");
+        queue.is_for_file = is_for_file;
+        for id in env
+            .all_shards()
+            .filter(|id| only.is_none_or(|only| only == *id))
+        {
+            let store = stores.get(id);
+            // Its owner may not have seen the end of the last walk yet.
+            store.keyspace.abandon_snapshot();
+            if is_for_file {
+                store.keyspace.begin_file_snapshot(env.now().unix);
+            } else {
+                store.keyspace.begin_snapshot();
+            }
+            store.walk = number;
+            queue.left += 1;
+            env.wake(id);
+        }
+        drop(queue);
+        Walk(shared)
+    }
+
+    fn add(&self, number: u64, effects: Effects, progress: SnapshotProgress) {
+        let mut queue = self.queue.lock();
+        if self.number.load(SeqCst) != number {
+            return;
+        }
+        queue.bytes += effects.encoded().bytes().len();
+        queue.steps.push_back(effects);
+        match progress {
+            SnapshotProgress::Running => {}
+            SnapshotProgress::Complete(keys) => {
+                (queue.left, queue.keys) = (queue.left - 1, queue.keys + keys)
+            }
+            SnapshotProgress::Gone => queue.is_gone = true,
+        }
+    }
+}
+
+impl Durability {
+    pub(crate) fn walks(&self) -> Arc<SharedWalk> {
+        Arc::clone(&self.shared.walk)
+    }
+
+    /// When this shard has to look after the walk over its store.
+    #[inline]
+    pub(crate) fn walk_deadline(&self) -> Option<Instant> {
+        let has_changed = self.shared.walk.number.load(SeqCst) != self.walker.seen;
+        has_changed.then(Instant::default).or(self.walker.due)
+    }
+
+    /// Whether the walk holds so much back that clients must wait.
+    #[inline]
+    pub(crate) fn is_walk_congested(&self) -> bool {
+        self.walker.is_full
+    }
+
+    pub(crate) fn note_turn(&mut self, took: Duration) {
+        self.walker.last_turn = took;
+    }
+
+    /// This turn's share. It grows with the turns, which keeps the walk's part of the time when clients make them long.
+    pub(crate) fn begin_stint(&self, env: &Env) -> Stint {
+        let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
+        let stretch = (self.walker.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX);
+        Stint {
+            began: env.clock(),
+            time: TIME_PER_TURN * stretch,
+            steps_left: STEPS_PER_TURN * stretch as usize,
+        }
+    }
+
+    /// Takes a step in this shard's store, which is latched, and releases it. Returns whether the walk goes on in this turn.
+    pub(crate) fn take_step(
+        &mut self,
+        env: &mut Env,
+        stores: &mut Stores,
+        stint: &mut Stint,
+    ) -> bool {
+        let (shared, walker, store) = (&self.shared.walk, &mut self.walker, stores.own());
+        let (used_bytes, mut queue) = (store.keyspace.used_bytes(), shared.queue.lock());
+        let number = shared.number.load(SeqCst);
+        if std::mem::replace(&mut walker.seen, number) != number {
+            walker.used_bytes_before = used_bytes;
+        }
+        if store.walk != number || number == 0 {
+            drop(queue);
+            walker.leave(store);
+            return false;
+        }
+        // While the walk pauses, what clients touch is still written ahead.
+        let is_paused = queue.bytes >= QUEUED_BYTES;
+        walker.is_full = is_paused && queue.is_for_file && is_at_limit(env, store);
+        if is_paused {
+            walker.due = Some(env.clock() + FULL_REST);
+            return false;
+        }
+        let (mut effects, rests) = (
+            queue.spare.pop().unwrap_or_else(Effects::on),
+            queue.is_for_file,
+        );
+        drop(queue);
+        // Snapshots are frequent while a keyspace is filled, and its lookups need the huge pages.
+        if used_bytes <= walker.used_bytes_before + SMALL_PAGES_BYTES {
+            stores.suspend_huge_pages();
+        }
+        let progress = stores
+            .own()
+            .keyspace
+            .advance_snapshot(ENTRIES_PER_STEP, &mut effects);
+        if cfg!(feature = "mutations") && stores.own().keyspace.is_snapshot_in_pieces() {
+            env.emit(NodeEvent::SnapshotInPieces);
+        }
+        let is_running = matches!(progress, SnapshotProgress::Running);
+        if !is_running {
+            walker.leave(stores.own());
+        }
+        stores.release();
+        shared.add(number, effects, progress);
+        env.wake(ShardId(0));
+        is_running && walker.pace(env, stint, rests)
+    }
+}
+
+impl Walker {
+    fn leave(&mut self, store: &mut Store) {
+        if std::mem::take(&mut store.walk) != 0 {
+            store.keyspace.abandon_snapshot();
+        }
+        (self.due, self.is_full) = (None, false);
+    }
+
+    /// Counts a step. Returns whether the stint has room for another.
+    fn pace(&mut self, env: &Env, stint: &mut Stint, rests: bool) -> bool {
+        let clock = env.clock();
+        let took = clock.saturating_since(stint.began);
+        // A step with much that was written ahead takes long, and as much would gather again during as long a rest.
+        let rest = took.min(2 * stint.time) * REST_FACTOR;
+        self.due = Some(if rests && took >= stint.time {
+            clock + rest
+        } else {
+            Instant::default()
+        });
+        stint.steps_left -= 1;
+        took < stint.time && stint.steps_left > 0
+    }
+}
+
+fn is_at_limit(env: &Env, store: &Store) -> bool {
+    let (part, least_bytes) = match env.settings().server.maxmemory {
+        0 => LOOSE_LIMIT,
+        _ => TIGHT_LIMIT,
+    };
+    store.keyspace.snapshot_backlog_bytes() >= least_bytes.max(store.keyspace.used_bytes() / part)
+}

@@ -1,0 +1,441 @@
+//! Applies logged effects on all cores: at the start, in a full sync or a reload, and from a primary's stream.
+//!
+//! Shard 0 sorts the effects by their keys, and queues each store's share as a part. A queued part counts as done, so readers see a
+//! batch of entries whole. An effect that needs keys of several stores is applied with all of them latched.
+
+use super::part::{Chore, Part};
+use super::submit::OWNER_COST;
+use crate::base::Mutation;
+use crate::clients::Asker;
+use crate::shard::Shard;
+use crate::store::{Dependencies, Replacement, Store, Stores};
+use kevy_engine::Keyspace;
+use kevy_engine::keyspace::{ExpiryMode, is_hidden_piece};
+use kevy_log::epochs::Records;
+use kevy_log::routing::{Keyspaces, Route, route, with_loans};
+use kevy_log::{Effect, Replayer, changes_libraries};
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{Requests, key_of_effect, split_effect};
+use kevy_proto::resp::Args;
+use kevy_replicate::Incoming;
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// How many parts may wait for one store. Beyond that shard 0 helps to apply them.
+const QUEUED_REPLAYS: usize = 4;
+/// From this length on an effect is applied where it lies, and is not copied into a part.
+const LONG_EFFECT_BYTES: usize = 256 * 1024;
+
+/// What effects are applied to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    /// The keys, which nobody reads yet.
+    Start,
+    /// Keys that will replace them.
+    Beside(Replacement),
+    /// The keys of a replica. Their readers wait for this epoch, and their observers are told.
+    Stream(u64),
+}
+
+/// One store's share of some entries.
+#[derive(Debug)]
+pub(super) struct Replay {
+    target: Target,
+    effects: Records,
+}
+
+/// Effects that are sorted by store, and not queued yet.
+#[derive(Debug)]
+pub(crate) struct Sorter {
+    target: Target,
+    by_store: Vec<Records>,
+}
+
+/// For each kind of [`Target`], the first request that could not be applied.
+#[derive(Debug, Default)]
+pub(crate) struct ReplayFaults {
+    has_any: AtomicBool,
+    requests: Mutex<[Option<String>; 4]>,
+}
+
+impl Target {
+    fn index(self) -> usize {
+        match self {
+            Self::Start => 0,
+            Self::Stream(_) => 1,
+            Self::Beside(why) => 2 + why as usize,
+        }
+    }
+
+    fn keyspace(self, store: &mut Store) -> &mut Keyspace {
+        match self {
+            Self::Start | Self::Stream(_) => &mut store.keyspace,
+            Self::Beside(why) => store
+                .replacement(why)
+                .as_mut()
+                .expect("it was made under all latches"),
+        }
+    }
+}
+
+/// A shard that has latched all stores.
+struct Latched<'a>(&'a mut Shard, Target);
+
+impl Keyspaces for Latched<'_> {
+    fn keyspace(&mut self, id: ShardId) -> &mut Keyspace {
+        self.1.keyspace(self.0.stores.get(id))
+    }
+}
+
+impl Sorter {
+    pub(crate) fn new(target: Target) -> Self {
+        Self {
+            target,
+            by_store: Vec::new(),
+        }
+    }
+
+    /// Adds an encoded effect to the share of one store.
+    fn push(&mut self, id: ShardId, effect: &[u8]) {
+        if self.by_store.len() <= id.index() {
+            self.by_store.resize_with(id.index() + 1, Records::default);
+        }
+        self.by_store[id.index()].extend(Requests::encoded(1, effect));
+    }
+}
+
+impl Shard {
+    /// Sorts effects that nobody reads yet, or applies them. [`Shard::queue_sorted`] must follow.
+    pub(crate) fn sort_effects(&mut self, sorter: &mut Sorter, requests: &Requests<'_>) {
+        let (map, target) = (self.env.map(), sorter.target);
+        requests.walk(|effect, encoded| match route(map, effect) {
+            // A reload keeps the libraries, and a full sync replaces them at its end.
+            Route::Libraries if target != Target::Start => {}
+            Route::Libraries => self.replay_libraries(target, effect),
+            Route::One(id) if map.shards() == 1 => {
+                self.own_store();
+                self.apply_effects(id, target, &Requests::encoded(1, encoded));
+            }
+            Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => sorter.push(id, encoded),
+            Route::Every => self
+                .env
+                .all_shards()
+                .for_each(|id| sorter.push(id, encoded)),
+            route @ (Route::One(_) | Route::Borrowing(_)) => {
+                self.take_permit();
+                self.push_sorted(sorter);
+                self.latch_all();
+                self.apply_routed(route, target, effect, encoded);
+                self.stores.release();
+            }
+        });
+    }
+
+    /// Gives the sorted effects to their stores. Leaves no latch held.
+    pub(crate) fn queue_sorted(&mut self, sorter: &mut Sorter) {
+        self.take_permit();
+        let shares = self.push_sorted(sorter);
+        self.stores.release();
+        self.start_replays(&shares);
+        for (id, _) in shares {
+            if self.shared.queues.len(id) > QUEUED_REPLAYS {
+                self.latch_alone(id);
+                self.stores.release();
+            }
+        }
+    }
+
+    /// Queues the shares as one batch, under the permit. Returns their stores and their numbers of effects.
+    fn push_sorted(&mut self, sorter: &mut Sorter) -> SmallVec<[(ShardId, u64); 8]> {
+        let all = (0..).map(ShardId).zip(&sorter.by_store);
+        let shares: SmallVec<_> = all
+            .map(|(id, of)| (id, of.requests().len()))
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        let stores: SmallVec<[_; 8]> = shares.iter().map(|(id, _)| *id).collect();
+        let part = |id: &ShardId| {
+            let (target, effects) = (
+                sorter.target,
+                std::mem::take(&mut sorter.by_store[id.index()]),
+            );
+            Part::for_chore(*id, Chore::Replay(Box::new(Replay { target, effects })))
+        };
+        self.shared
+            .queues
+            .push_all(&stores, || stores.iter().map(part));
+        shares
+    }
+
+    /// Applies the small shares here, and wakes the owners of the others. This shard's own share waits until they have been told.
+    fn start_replays(&mut self, shares: &[(ShardId, u64)]) {
+        for &(id, count) in shares.iter().filter(|(id, _)| *id != ShardId(0)) {
+            let is_small = count < OWNER_COST as u64 && !self.env.forces_batch();
+            if !(is_small && self.try_run_parts(id)) {
+                self.env.wake(id);
+            }
+        }
+    }
+
+    /// Takes what is needed to apply entries of the primary, unless a slow command or a reload is in the way.
+    pub(crate) fn prepare_for_entries(
+        &mut self,
+        sorter: &mut Sorter,
+        entries: &[Incoming],
+    ) -> bool {
+        let map = self.env.map();
+        // Parts run side by side, which the observers of single keys would see.
+        let mut needs_all = map.shards() == 1 || self.is_order_observed();
+        for entry in entries {
+            if needs_all {
+                break;
+            }
+            entry
+                .requests()
+                .walk(|effect, encoded| match route(map, effect) {
+                    Route::One(id) if encoded.len() < LONG_EFFECT_BYTES && !needs_all => {
+                        sorter.push(id, encoded)
+                    }
+                    Route::One(_) | Route::Borrowing(_) | Route::Every | Route::Libraries => {
+                        needs_all = true
+                    }
+                });
+        }
+        self.stores.release();
+        let is_ready = if needs_all {
+            sorter.by_store.clear();
+            self.try_latch_all()
+        } else {
+            let mut stores = (0..sorter.by_store.len() as u16).map(ShardId);
+            stores.all(|id| self.shared.queues.len(id) <= QUEUED_REPLAYS || self.try_run_parts(id))
+                && self.stores.try_permit()
+        };
+        is_ready && !self.stores.is_store_claimed()
+    }
+
+    /// Applies entries that [`Shard::prepare_for_entries`] has prepared for, and that are logged in `epoch`. Leaves no latch held.
+    pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
+        sorter.target = Target::Stream(epoch);
+        if !self.stores.is_exclusive() {
+            let shares = self.push_sorted(&mut sorter);
+            self.stores.release();
+            return self.start_replays(&shares);
+        }
+        self.begin_unit();
+        self.exec.unit.forget_client();
+        self.exec.asker = Asker::default();
+        let (map, target) = (self.env.map(), sorter.target);
+        for requests in entries.iter().map(Incoming::requests) {
+            if map.shards() == 1 {
+                self.apply_effects(ShardId(0), target, &requests);
+            } else {
+                requests.walk(|effect, encoded| {
+                    self.apply_routed(route(map, effect), target, effect, encoded)
+                });
+            }
+        }
+        self.end_unit(&mut Dependencies::default());
+        self.stores.release();
+    }
+
+    /// Applies one effect while all stores are latched.
+    fn apply_routed(&mut self, route: Route, target: Target, effect: Args<'_>, encoded: &[u8]) {
+        let (map, requests) = (self.env.map(), Requests::encoded(1, encoded));
+        match route {
+            Route::One(id) => self.apply_effects(id, target, &requests),
+            Route::Libraries => self.replay_libraries(target, effect),
+            Route::Every => self
+                .env
+                .all_shards()
+                .for_each(|id| self.apply_effects(id, target, &requests)),
+            Route::Borrowing(host) => {
+                with_loans(&mut Latched(self, target), (map, host), effect, |latched| {
+                    latched.0.carry_out_effects(host, target, &requests);
+                });
+                if let Target::Stream(epoch) = target {
+                    for id in kevy_log::routing::lenders(map, effect) {
+                        self.stores.get(id).log.show(epoch);
+                    }
+                    self.clients
+                        .announce_effects_by_key(&self.env, &mut self.stores, host, None);
+                }
+            }
+        }
+    }
+
+    /// Runs a part. Its store is latched.
+    pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) {
+        self.exec.asker = Asker::default();
+        self.apply_effects(id, replay.target, &replay.effects.requests());
+        self.end_part(id, None);
+    }
+
+    /// Applies effects to a latched store, and tells its observers.
+    fn apply_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
+        self.carry_out_effects(id, target, requests);
+        if matches!(target, Target::Stream(_)) {
+            self.clients
+                .announce_effects(&self.env, &mut self.stores, id, None);
+        }
+    }
+
+    fn carry_out_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
+        // What was alive when an effect was made must be alive when it is applied.
+        let keyspace = target.keyspace(self.stores.get(id));
+        let mode = keyspace.expiry_mode();
+        keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        let applied = match target {
+            Target::Stream(epoch) => self.carry_out_received(id, epoch, requests),
+            Target::Start | Target::Beside(_) => {
+                kevy_log::replay(keyspace, self.env.now(), requests)
+            }
+        };
+        target.keyspace(self.stores.get(id)).set_expiry_mode(mode);
+        if let Err(request) = applied {
+            self.note_replay_fault(target, request);
+        }
+    }
+
+    /// Returns the name of the first effect that has failed.
+    fn carry_out_received(
+        &mut self,
+        id: ShardId,
+        epoch: u64,
+        requests: &Requests<'_>,
+    ) -> Result<(), String> {
+        let is_lending = self.stores.is_exclusive() && self.shards() > 1;
+        let (store, effects) = self.stores.with_effects(id);
+        effects.want(store.is_observed() || is_lending);
+        store.keyspace.begin_entry();
+        if !is_hidden_piece(*requests) {
+            store.log.show(epoch);
+        }
+        let (mut keys, mut count, mut applied) = (requests.first_arguments(), 0_usize, Ok(()));
+        let mut replayer = Replayer::default();
+        requests.for_each(|effect| {
+            if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) && requests.len() > 1 {
+                self.stores.get(id).keyspace.prefetch_keys(&mut keys);
+            }
+            count += 1;
+            if key_of_effect(effect).is_none() && !self.prepare_for_keyless(id, epoch, effect) {
+                return;
+            }
+            if !apply_received(
+                &mut self.stores,
+                id,
+                effect,
+                (&mut replayer, self.env.now()),
+            ) && applied.is_ok()
+            {
+                applied = Err(String::from_utf8_lossy(split_effect(effect).1.at(0)).into_owned());
+            }
+        });
+        applied
+    }
+
+    /// Returns whether the store has to apply the effect.
+    #[cold]
+    fn prepare_for_keyless(&mut self, id: ShardId, epoch: u64, effect: Args<'_>) -> bool {
+        if changes_libraries(effect) {
+            self.replay_libraries(Target::Stream(epoch), effect);
+            return false;
+        }
+        self.stores.get(id).prepare_for_flush(self.env.now());
+        if id == ShardId(0) {
+            self.clients.invalidate_all_caches(&self.env);
+        }
+        !(self.env.is_mutant(Mutation::SkippedSwap) && effect.at(0) == b"SWAPDB")
+    }
+
+    fn replay_libraries(&mut self, target: Target, effect: Args<'_>) {
+        let is_skipped = target == Target::Start
+            && self.env.is_mutant(Mutation::StaleLibrary)
+            && self.scripts.scripting_report().libraries > 0;
+        if !is_skipped && !self.scripts.replay_libraries(effect) {
+            self.note_replay_fault(target, "FUNCTION LOAD".into());
+        }
+    }
+
+    #[cold]
+    fn note_replay_fault(&mut self, target: Target, request: String) {
+        let faults = &self.shared.replay_faults;
+        let mut requests = faults.requests.lock();
+        requests[target.index()].get_or_insert(request);
+        faults.has_any.store(true, SeqCst);
+        self.env.wake(ShardId(0));
+    }
+
+    /// The first request that could not be applied to this kind of target since the last call.
+    pub(crate) fn take_replay_fault(&self, target: Target) -> Option<String> {
+        let faults = &self.shared.replay_faults;
+        let mut requests = faults
+            .has_any
+            .load(SeqCst)
+            .then(|| faults.requests.lock())?;
+        let request = requests[target.index()].take();
+        faults
+            .has_any
+            .store(requests.iter().any(Option::is_some), SeqCst);
+        request
+    }
+
+    /// Applies all that is queued, and returns how many keys `target` has then, or the request that has failed. All stores stay latched.
+    pub(crate) fn finish_replays(&mut self, target: Target) -> Result<u64, String> {
+        self.latch_all();
+        let ids = self.env.all_shards();
+        let keys: usize = ids
+            .map(|id| target.keyspace(self.stores.get(id)).len())
+            .sum();
+        self.take_replay_fault(target).map_or(Ok(keys as u64), Err)
+    }
+
+    /// Gives every store an empty keyspace beside its own. All stores stay latched.
+    pub(crate) fn begin_replacements(&mut self, why: Replacement) {
+        self.latch_all();
+        self.take_replay_fault(Target::Beside(why));
+        self.stores.drop_replacements(&self.env, why);
+        for id in self.env.all_shards() {
+            let store = self.stores.get(id);
+            let keyspace = match why {
+                Replacement::Reload => store.keyspace.empty_twin(),
+                Replacement::FullSync => {
+                    let partition = kevy_engine::keyspace::Partition {
+                        index: id.0,
+                        count: self.env.shards(),
+                    };
+                    let mut keyspace =
+                        Keyspace::with_partition(self.env.rng().next_u64(), partition);
+                    crate::store::track_access(
+                        &mut keyspace,
+                        self.env.settings(),
+                        self.env.eviction(),
+                    );
+                    keyspace
+                }
+            };
+            *store.replacement(why) = Some(Box::new(keyspace));
+        }
+    }
+}
+
+/// Returns whether the effect was applied.
+#[inline]
+fn apply_received(
+    stores: &mut Stores,
+    id: ShardId,
+    effect: Args<'_>,
+    (replayer, now): (&mut Replayer, kevy_proto::time::Now),
+) -> bool {
+    let (store, effects) = stores.with_effects(id);
+    if store.keyspace.has_stagings() {
+        // They are left from this node's time as the primary.
+        store.keyspace.note_for_stagings(effect);
+    }
+    let (database, request) = split_effect(effect);
+    let keyspace = store.database(database);
+    keyspace.take_label(request)
+        || Effect::parse(effect)
+            .and_then(|effect| replayer.apply_effect(keyspace, effects, effect, now))
+            .is_ok()
+}

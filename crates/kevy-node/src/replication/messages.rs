@@ -1,0 +1,139 @@
+//! The steps of replication that go through the shard's queue of messages, so that each is taken after all that came before it.
+//!
+//! Shard 0 sends them to itself, except for the lease, which goes to all shards. The hidden variants are not sent: they are kept for
+//! programs written against earlier releases.
+
+use super::change::Fence;
+use super::upstream::Upstream;
+use crate::compat::Commit;
+use kevy_proto::election::ShardPosition;
+use kevy_proto::ids::TransactionId;
+use kevy_proto::replication::{Epoch, HistoryId, Position};
+use kevy_proto::time::Instant;
+use kevy_replicate::{Contained, PartNotice, TransactionKey};
+
+/// What replication reports of a step.
+#[derive(Clone, Debug)]
+#[allow(
+    clippy::manual_non_exhaustive,
+    reason = "the hidden variants are retired ones"
+)]
+pub enum NodeMessage {
+    #[doc(hidden)]
+    Part(PartNotice),
+    #[doc(hidden)]
+    Void(TransactionKey),
+    #[doc(hidden)]
+    Forgotten,
+    #[doc(hidden)]
+    Full,
+    #[doc(hidden)]
+    Position(Position),
+    #[doc(hidden)]
+    Contained(Contained, Option<HistoryId>),
+    #[doc(hidden)]
+    Syncing,
+    #[doc(hidden)]
+    SyncEnded,
+    /// It shows nothing.
+    Hidden,
+    /// What was logged before it was asked is durable.
+    Settled,
+    /// It writes nothing, and all that it wrote is in the log.
+    Quiesced,
+    /// The replica that is to lead has everything.
+    HandedOver,
+    /// It takes no more from the primary, and has applied what it took.
+    Stopped,
+    /// It leads, or follows, as it was told.
+    Begun,
+    /// It is loaded, and this is how far it is; whether that is less than what it was before.
+    Started(ShardPosition, bool),
+    /// It has come further.
+    Reached(ShardPosition),
+    #[doc(hidden)]
+    Prepared(TransactionId, bool),
+}
+
+/// A step that replication is to take.
+#[derive(Clone, Debug)]
+#[allow(
+    clippy::manual_non_exhaustive,
+    reason = "the hidden variants are retired ones"
+)]
+pub enum ShardMessage {
+    /// Show nothing; answer.
+    Hide,
+    /// Nobody shows anything, and the checkpoint is on disk.
+    AllHidden,
+    /// The state is one that the primary had: make it durable; answer.
+    Settle,
+    /// The state may be shown.
+    Show,
+    #[doc(hidden)]
+    WhereAreYou,
+    /// Refuse writes; answer when none is under way.
+    Fence(Fence),
+    /// Let writes go on.
+    Unfence,
+    /// Answer when the replica whose clients connect to this port has everything.
+    HandOver(u16),
+    /// Follow this node.
+    Follow {
+        /// Which.
+        upstream: Upstream,
+        /// Whether what is here is to be replaced.
+        anew: bool,
+        /// The lowest epoch that is followed.
+        floor: Epoch,
+    },
+    /// Nothing changes here before another primary of this epoch, or a higher one, is followed, or this node leads.
+    Seal(Epoch),
+    /// This node was elected in this epoch: take what another member has beyond it.
+    CatchUp {
+        /// From whom.
+        upstream: Upstream,
+        /// The epoch.
+        epoch: Epoch,
+    },
+    /// Until when writes may be acknowledged.
+    Lease(Option<Instant>),
+    /// The lease has run out, or was given up: those who wait for keys to write are told.
+    Deposed {
+        /// This node is not primary any more.
+        for_good: bool,
+    },
+    /// Take no more from the primary; answer when what was taken is applied.
+    StopFollowing,
+    /// Go on following.
+    Resume,
+    /// Begin to write.
+    Lead {
+        /// The name of what is written from now on.
+        branch: HistoryId,
+        /// The epoch it is written in.
+        epoch: Epoch,
+        /// Unused: always `None`.
+        opening: Option<Commit>,
+    },
+    #[doc(hidden)]
+    Prepare {
+        /// The release.
+        id: TransactionId,
+        /// Which time the entries were received.
+        generation: u64,
+        /// The last part.
+        up_to: u64,
+    },
+    #[doc(hidden)]
+    StartOver,
+    #[doc(hidden)]
+    LetGo {
+        /// The release.
+        id: TransactionId,
+        /// How it is logged.
+        commit: Commit,
+        /// The last part.
+        up_to: u64,
+    },
+}

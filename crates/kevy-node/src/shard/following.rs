@@ -1,0 +1,111 @@
+//! Shard 0 of a replica brings the primary's entries and snapshots into all stores.
+
+use super::Shard;
+use crate::durability::SaveKind;
+use crate::exec::{Sorter, Target};
+use crate::replication::{IncomingKeys, Replication, Taken};
+use crate::store::Replacement;
+use kevy_proto::replication::Position;
+
+const INCOMING: Target = Target::Beside(Replacement::FullSync);
+
+impl Shard {
+    /// Applies the primary's stream, batch by batch, as far as the stores and the log allow.
+    pub(super) fn take_sink_effects(&mut self) {
+        if let Some(request) = self.take_replay_fault(Target::Stream(0)) {
+            self.with_replication(|replication, cx| replication.note_rejected(cx, &request));
+        }
+        while let Some(taken) = self.with_replication(Replication::take_effects) {
+            let has_applied = self.apply_pending();
+            match taken {
+                Taken::Batch if has_applied => {}
+                Taken::Batch | Taken::Enough => return,
+                Taken::SnapshotBegin => {
+                    self.begin_replacements(Replacement::FullSync);
+                    self.with_replication(|replication, _| replication.begin_install());
+                }
+                Taken::SnapshotChunk(chunk) => self.load_chunk(&chunk),
+                Taken::SnapshotEnd(position) => self.end_install(position),
+                Taken::SnapshotAbort => {
+                    self.latch_all();
+                    self.with_replication(Replication::abort_install);
+                }
+            }
+            self.stores.release();
+            self.with_replication(Replication::advance_node);
+        }
+    }
+
+    /// Returns whether no entry is left.
+    fn apply_pending(&mut self) -> bool {
+        let Some(replication) = self.replication.as_deref_mut() else {
+            return true;
+        };
+        let entries = replication.lend_pending();
+        if entries.is_empty() || self.durability.has_log_fault() {
+            let is_empty = entries.is_empty();
+            replication.return_pending(entries, None);
+            return is_empty;
+        }
+        let mut sorter = Sorter::new(Target::Stream(0));
+        let is_ready = self.prepare_for_entries(&mut sorter, &entries);
+        let logged = self.with_replication(|replication, cx| {
+            if is_ready {
+                return Some((replication.log_entries(cx, &entries), entries));
+            }
+            replication.return_pending(entries, Some(cx.env));
+            None
+        });
+        if let Some(Some((epoch, entries))) = logged {
+            self.apply_entries(sorter, &entries, epoch);
+        }
+        self.stores.release();
+        is_ready
+    }
+
+    fn load_chunk(&mut self, chunk: &[u8]) {
+        let mut incoming = IncomingKeys::default();
+        if self
+            .replication
+            .as_deref_mut()
+            .is_some_and(|of| of.swap_incoming(&mut incoming))
+        {
+            let mut sorter = Sorter::new(INCOMING);
+            incoming.take(chunk, |requests| self.sort_effects(&mut sorter, requests));
+            self.queue_sorted(&mut sorter);
+            self.with_replication(|replication, _| replication.swap_incoming(&mut incoming));
+        }
+    }
+
+    fn end_install(&mut self, position: Position) {
+        if self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::is_loading_snapshot)
+        {
+            let loaded = self.finish_replays(INCOMING);
+            self.with_replication(|replication, cx| replication.end_install(cx, position, loaded));
+        }
+    }
+
+    /// Puts a complete snapshot in place of the keys, and then writes it to disk.
+    pub(super) fn go_on_installing(&mut self) {
+        if !self.replication_uses_snapshot() || self.stores.is_store_claimed() {
+            return;
+        }
+        if self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::is_install_due)
+        {
+            self.latch_all();
+            self.with_replication(Replication::install);
+        }
+        if self.with_replication(Replication::poll_installed) == Some(true) {
+            self.latch_all();
+            // The position is logged when the state is shown.
+            self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
+        }
+        self.stores.release();
+    }
+}

@@ -1,0 +1,151 @@
+//! Shard 0 begins snapshots, for a file or for replicas, and every shard walks over its own keys for them.
+
+use super::Shard;
+use crate::durability::SaveKind;
+use crate::replication::Replication;
+use kevy_log::DiskFault;
+use kevy_proto::ids::ShardId;
+use kevy_proto::replication::Position;
+use std::time::Duration;
+
+/// When a snapshot is tried again whose stores a slow command has held. Each attempt holds the other stores for a few milliseconds.
+const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+impl Shard {
+    pub(super) fn replication_uses_snapshot(&self) -> bool {
+        self.replication
+            .as_deref()
+            .is_some_and(Replication::uses_snapshot)
+    }
+
+    /// Goes on with reloads and snapshots. Once a turn.
+    #[inline]
+    pub(super) fn drive_snapshots(&mut self) {
+        if self
+            .durability
+            .walk_deadline()
+            .is_some_and(|at| at <= self.env.now().monotonic)
+        {
+            self.walk_own_store();
+        }
+        self.lifecycle
+            .snapshot_at
+            .take_if(|at| *at <= self.env.now().monotonic);
+        if self.env.id() == ShardId(0) && self.durability.has_work_on_files() {
+            self.drive_files();
+        }
+    }
+
+    #[inline(never)]
+    fn walk_own_store(&mut self) {
+        let mut stint = self.durability.begin_stint(&self.env);
+        loop {
+            self.own_store();
+            if !self
+                .durability
+                .take_step(&mut self.env, &mut self.stores, &mut stint)
+            {
+                return;
+            }
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn drive_files(&mut self) {
+        self.drive_reload();
+        let due = self.with_own_log(|log, _, _| {
+            log.write_entries();
+            log.due_snapshot()
+        });
+        if due.flatten().is_none()
+            || self.replication_uses_snapshot()
+            || !self.latch_at_frame_boundary()
+        {
+            return;
+        }
+        let mut stores = self.env.all_shards();
+        if !stores.any(|id| self.stores.get(id).keyspace.stagings_delay_snapshot())
+            && let Some(Some(kind)) = self.with_own_log(|log, _, _| log.take_due_snapshot())
+        {
+            let position = (self.replication.as_deref())
+                .map(|of| of.position().unwrap_or_else(Position::doubtful));
+            self.begin_saving(kind, position.as_ref());
+        } else {
+            self.lifecycle.snapshot_at = Some(self.env.now().monotonic + LATCH_AGAIN_AFTER);
+        }
+        self.stores.release();
+    }
+
+    /// Latches all stores, and logs all commits. False if a slow command or a reload is in the way.
+    fn latch_at_frame_boundary(&mut self) -> bool {
+        if self.lifecycle.snapshot_at.is_some() || self.stores.is_store_claimed() {
+            return false;
+        }
+        // A script that a shutdown has cut short leaves keys that are in no log.
+        let is_ready = self.try_latch_all()
+            && !self
+                .env
+                .all_shards()
+                .any(|id| self.stores.latched(id).is_abandoned)
+            && self.with_own_log(|log, env, stores| log.collect(env, stores)) == Some(true);
+        if is_ready {
+            self.with_replication(|_, _| {});
+        } else {
+            self.stores.release();
+            self.lifecycle.snapshot_at = Some(self.env.clock() + LATCH_AGAIN_AFTER);
+        }
+        is_ready
+    }
+
+    /// Begins to write the keys as they are now. All stores are latched, and all commits are in the log.
+    pub(super) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
+        let (changes, libraries) = (self.changes_of_all_stores(), self.scripts.library_effects());
+        let walk = self
+            .durability
+            .walks()
+            .begin(&mut self.env, &mut self.stores, None, true);
+        self.with_own_log(|log, env, _| {
+            log.begin_saving(env, (walk, changes), &libraries, kind, position)
+        });
+    }
+
+    pub(super) fn end_snapshot(&mut self, fault: Option<&DiskFault>) {
+        self.with_own_log(|log, env, _| log.end_snapshot(env, fault));
+        self.with_replication(|replication, cx| {
+            replication.install_written(cx.env, fault.is_none())
+        });
+    }
+
+    /// Goes on with snapshots for replicas. Once a turn.
+    pub(super) fn drive_full_syncs(&mut self) {
+        let Some(replication) = self.replication.as_deref_mut() else {
+            return;
+        };
+        replication.drive_full_sync();
+        // This precedes the snapshot for such a replica, so that it can apply all entries behind that.
+        if let Some(needs_values) = replication.poll_needs_values() {
+            self.latch_all();
+            self.env
+                .all_shards()
+                .for_each(|id| self.stores.get(id).set_needs_values(needs_values));
+            self.stores.release();
+        }
+        if self
+            .replication
+            .as_deref()
+            .is_some_and(Replication::is_full_sync_due)
+            && self
+                .durability
+                .own_log()
+                .is_some_and(|log| !log.is_file_snapshot_under_way())
+            && self.latch_at_frame_boundary()
+        {
+            let walks = self.durability.walks();
+            self.with_replication(|replication, cx| {
+                replication
+                    .begin_full_sync(cx, |cx, only| walks.begin(cx.env, cx.stores, only, false));
+            });
+            self.stores.release();
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Views of a node's one stream. With four shards the key `a` belongs to the last, and `b` to the first.
+
+use super::{A, B, NOW, ack, said};
+use bytes::BytesMut;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::push_effects;
+use kevy_proto::replication::{Epoch, History};
+use kevy_proto::resp::RequestBuffer;
+use kevy_replicate::{LinkId, Share, SinkReport, SnapshotTransfer, Source, SourceConfig};
+use std::time::Duration;
+
+fn node() -> Source {
+    let mut source = Source::new(SourceConfig::new(ShardId(0), 1), History::unknown(), 0);
+    source.lead(A, Epoch(1));
+    source
+}
+
+fn append(source: &mut Source, lines: &[&str]) {
+    let request = |line: &&str| RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
+    let requests: Vec<_> = lines.iter().map(request).collect();
+    let mut entry = BytesMut::new();
+    push_effects(&mut entry, requests.iter().map(RequestBuffer::args));
+    source.append(entry.freeze());
+}
+
+fn share(shard: u16, shards: u16) -> Share {
+    let shard = ShardId(shard);
+    Share { shard, shards }
+}
+
+fn connect(source: &mut Source, link: u64, listener: Share, pairs: &str) -> String {
+    source.handle_open_view(LinkId(link), "127.0.0.1:9", listener, NOW);
+    let handshake = format!("REPLICATE {pairs}\r\n");
+    source.handle_bytes(LinkId(link), handshake.as_bytes(), NOW);
+    said(source, link)
+}
+
+#[test]
+fn a_view_gets_its_keys_and_keyless_effects_at_the_offsets_of_the_node() {
+    let mut source = node();
+    append(&mut source, &["SET a first", "SET b second", "FLUSHALL"]);
+    append(&mut source, &["SET b third"]);
+    assert!(!source.has_links());
+    let whole = connect(
+        &mut source,
+        1,
+        share(3, 4),
+        "FROM 0 ID r SHARDS 1 SHARD 0 CAPA derive",
+    );
+    assert!(whole.contains("SHARDS 1") && whole.contains("first") && whole.contains("third"));
+    assert!(source.has_links() && !source.needs_values());
+    let view = connect(&mut source, 2, share(3, 4), "FROM 0 ID v CAPA derive");
+    assert!(view.starts_with("+ACK 1 0 SHARDS 4"), "{view}");
+    assert!(view.contains("first") && view.contains("FLUSHALL") && !view.contains("second"));
+    assert!(view.ends_with(":2\r\n:1\r\n$2\r\n\u{1}\0\r\n"), "{view:?}");
+    assert!(source.needs_values());
+    let wrong = connect(&mut source, 3, share(3, 4), "FROM 0 ID v SHARDS 4 SHARD 2");
+    assert_eq!(wrong, "-ERR this port streams shard 3, not 2\r\n");
+}
+
+#[test]
+fn replicas_that_expect_a_stream_for_each_shard_are_told_to_upgrade() {
+    for (listener, pairs) in [
+        (share(0, 4), "SHARDS 4 SHARD 0 PORT 6004"),
+        (share(0, 4), "SHARDS 2 SHARD 0 PORT 6004"),
+        (share(0, 1), "SHARDS 4 SHARD 0 PORT 6004"),
+        (share(0, 4), "CAPA publish,members,databases"),
+        (share(1, 4), "SHARDS 4 SHARD 1 CAPA members,databases,cuts"),
+    ] {
+        let answer = connect(&mut node(), 1, listener, &format!("FROM 0 ID r {pairs}"));
+        assert!(answer.ends_with("upgrade this replica\r\n"), "{answer}");
+        assert_eq!(SinkReport::Refused(answer).primary_shards(), None);
+    }
+    let client = "FROM 0 ID r SHARDS 4 SHARD 0 CAPA databases,group";
+    assert!(connect(&mut node(), 1, share(0, 4), client).starts_with("+ACK"));
+}
+
+#[test]
+fn a_replica_that_an_earlier_primary_refuses_says_to_upgrade_the_primary() {
+    let refusal = "ERR shard count mismatch: the primary has 4, the replica 1";
+    let mismatch = SinkReport::ShardsMismatch {
+        primary: 4,
+        replica: 1,
+    };
+    for report in [SinkReport::Refused(refusal.into()), mismatch] {
+        assert!(report.to_string().ends_with("Upgrade the primary"));
+    }
+}
+
+#[test]
+fn a_position_continues_only_in_the_view_that_it_came_from() {
+    let mut source = node();
+    append(&mut source, &["SET a 1"]);
+    let answer = connect(&mut source, 1, share(0, 4), "FROM 0 ID v");
+    let branch = &answer.split_once("HISTORY ").expect("terms").1[..32];
+    let mut links = 2..;
+    let mut continues = |source: &mut Source, listener, pairs: &str| {
+        let pairs = format!("FROM 1 ID v HISTORY {branch}{pairs}");
+        connect(source, links.next().expect("endless"), listener, &pairs).starts_with("+ACK")
+    };
+    assert!(continues(&mut source, share(0, 4), ""));
+    source.lead(B, Epoch(1));
+    assert!(continues(&mut source, share(0, 4), " SHARDS 4"));
+    assert!(!continues(&mut source, share(0, 4), ""));
+    assert!(!continues(&mut source, share(0, 2), " SHARDS 2"));
+    assert!(!continues(&mut source, share(0, 1), ""));
+}
+
+#[test]
+fn a_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_views() {
+    let mut source = node();
+    append(&mut source, &["SET a 1"]);
+    let counts = |source: &Source| {
+        let good = source.good_replicas(NOW, Duration::from_secs(1));
+        (
+            source.acknowledged_by(1),
+            source.acknowledged_offset(1, false),
+            good,
+        )
+    };
+    for (link, shard, name) in [(1, 0, "v"), (2, 1, "other")] {
+        connect(
+            &mut source,
+            link,
+            share(shard, 2),
+            &format!("FROM 0 ID {name}"),
+        );
+        ack(&mut source, link, 1, NOW);
+    }
+    assert_eq!(counts(&source), (0, 0, 0));
+    connect(&mut source, 3, share(1, 2), "FROM 0 ID v");
+    assert_eq!(counts(&source), (0, 0, 0));
+    ack(&mut source, 3, 1, NOW);
+    assert_eq!(counts(&source), (1, 1, 1));
+    assert_eq!(source.replicas(NOW).count(), 2);
+    source.handle_closed(LinkId(1), NOW);
+    assert_eq!(counts(&source), (0, 0, 0));
+}
+
+#[test]
+fn views_and_the_whole_stream_take_turns_at_snapshots() {
+    let mut source = node();
+    connect(
+        &mut source,
+        0,
+        share(0, 2),
+        "FROM 0 ID r SHARDS 1 SYNC full",
+    );
+    connect(&mut source, 1, share(0, 2), "FROM 0 ID v SYNC full");
+    connect(&mut source, 2, share(1, 2), "FROM 0 ID v SYNC full");
+    for (link, view) in [(1, Some(share(0, 2))), (2, Some(share(1, 2))), (0, None)].repeat(2) {
+        let transfer = SnapshotTransfer::begin(&mut source).expect("all three wait");
+        assert_eq!(transfer.view(), view);
+        assert!((0..3).all(|other| source.takes_snapshot(LinkId(other)) == (other == link)));
+        transfer.restart(&mut source);
+        said(&mut source, link);
+    }
+}
