@@ -56,7 +56,7 @@ pub(crate) fn dispatch(event: NodeEvent<'_>) {
 fn mark_of(event: NodeEvent<'_>) -> Option<Mark> {
     Some(match event {
         NodeEvent::TornTail => Mark::TornTail,
-        NodeEvent::TransactionDropped => Mark::TransactionDropped,
+        NodeEvent::Hidden => Mark::StateHidden,
         NodeEvent::SnapshotInPieces => Mark::SnapshotInPieces,
         NodeEvent::RenameStaged => Mark::RenameStaged,
         NodeEvent::SnapshotSaved => Mark::SnapshotTaken,

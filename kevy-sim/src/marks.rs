@@ -35,17 +35,17 @@ pub enum Mark {
     DiskFailed,
     /// A crash tore the end of a log.
     TornTail,
-    /// A crash tore a transaction over several shards, which was dropped.
+    /// Retired: only a log for each shard could lead to it.
     TransactionDropped,
     /// A snapshot took the place of a log.
     SnapshotTaken,
-    /// Parts of transactions were let go on several shards of a replica at once.
+    /// Retired: only a log for each shard could lead to it.
     ReleasedTogether,
     /// A replica hid its state.
     StateHidden,
-    /// More waited for other shards than a replica holds: a part went alone.
+    /// Retired: only a log for each shard could lead to it.
     HeldTooMuch,
-    /// A shard of a replica had lost what it was to let go.
+    /// Retired: only a log for each shard could lead to it.
     ReleaseRefused,
     /// A replica came and got a snapshot.
     FullSync,
@@ -71,7 +71,7 @@ pub enum Mark {
     DiskWiped,
     /// WAIT was told of at least one replica.
     Waited,
-    /// The connections of a replica's shards were closed, all or some of them.
+    /// A replica's connection to its primary was closed.
     LinkClosed,
     /// A snapshot wrote a collection in several steps.
     SnapshotInPieces,
@@ -109,7 +109,7 @@ pub enum Mark {
     Terminated,
     /// A node was given another thread count.
     ThreadsChanged,
-    /// A member crashed right after one shard had logged its part of a transaction.
+    /// A member crashed between the write and the sync of a transaction.
     CrashedInTransaction,
     /// A member crashed while it received or installed a snapshot.
     CrashedInFullSync,
@@ -117,7 +117,7 @@ pub enum Mark {
     CrashedInCatchUp,
     /// A node rolled back to the copy from before an interrupted resync.
     RolledBack,
-    /// A node restarted with its group's shard count.
+    /// Retired: only a log for each shard could lead to it.
     ShardsAdopted,
     /// A member crashed again within the first disk operations after a start.
     CrashedInRecovery,
@@ -169,6 +169,19 @@ impl Mark {
 
     /// Those that members with scopes meet.
     pub const SCOPED: &'static [Self] = Self::ALL.split_at(56).1;
+
+    /// Whether no run can meet it any more.
+    #[doc(hidden)]
+    pub fn is_retired(self) -> bool {
+        matches!(
+            self,
+            Self::TransactionDropped
+                | Self::ReleasedTogether
+                | Self::HeldTooMuch
+                | Self::ReleaseRefused
+                | Self::ShardsAdopted
+        )
+    }
 
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
@@ -313,9 +326,9 @@ impl Marks {
         }
     }
 
-    /// Those of `marks` that were never met.
+    /// Those of `marks` that were never met, and are not retired.
     pub fn missing(&self, marks: &[Mark]) -> Vec<Mark> {
-        let marks = marks.iter().copied();
+        let marks = marks.iter().copied().filter(|mark| !mark.is_retired());
         marks.filter(|mark| self.count(*mark) == 0).collect()
     }
 }
@@ -327,7 +340,8 @@ mod tests {
     #[test]
     fn what_was_never_met_is_missing() {
         let marks = Marks::default();
-        assert_eq!(marks.missing(&Mark::ALL), Mark::ALL);
+        assert_eq!(marks.missing(Mark::SCOPED), Mark::SCOPED);
+        assert_eq!(marks.missing(&[Mark::ShardsAdopted]), []);
         let other = Marks::default();
         for mark in Mark::ALL {
             other.meet(mark);

@@ -16,11 +16,11 @@ pub enum Mutant {
     HalfVisibleBatch,
     /// Two stores run batches in opposite orders.
     OppositeOrders,
-    /// A replica applies one shard's stream ahead of the others.
+    /// A replica applies the entries of its primary to one store later than to the others.
     ShardAhead,
-    /// Recovery cuts each shard's log separately.
+    /// Another name for [`Mutant::SplitUnit`].
     SeparateRecovery,
-    /// A pipeline's writes to several shards form no commit group.
+    /// A pipeline's writes to several shards get different epochs.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
@@ -58,6 +58,12 @@ pub enum Mutant {
     StaleAddress,
     /// A connection moves while the shards are asked about their clients.
     MoveDuringQuestion,
+    /// A unit commits in an epoch that was read before it had its latches.
+    EarlyEpoch,
+    /// A frame ends between the stores of a unit.
+    SplitUnit,
+    /// Under `always` a reply does not wait until its frame is durable.
+    ReplyBeforeSync,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -77,7 +83,9 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::HalfVisibleBatch => Mutation::HalfVisibleBatch,
         Mutant::OppositeOrders => Mutation::OppositeOrders,
         Mutant::ShardAhead => Mutation::ShardAhead,
-        Mutant::SeparateRecovery => Mutation::SeparateRecovery,
+        Mutant::SeparateRecovery | Mutant::SplitUnit => Mutation::SplitUnit,
+        Mutant::EarlyEpoch => Mutation::EarlyEpoch,
+        Mutant::ReplyBeforeSync => Mutation::ReplyBeforeSync,
         Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
         Mutant::WrongRefusal => Mutation::WrongRefusal,
         Mutant::AdmittedStranger => Mutation::AdmittedStranger,

@@ -1,7 +1,7 @@
 //! A seed decides everything: how many shards and clients, how slow the network and the mesh, where bytes are cut, which faults
 //! come. Every third seed has no fault at all, so that what fails there needs none.
 
-use crate::cluster::{Aim, ClusterOptions};
+use crate::cluster::ClusterOptions;
 use crate::replication::ReplicationOptions;
 use crate::scopes::ScopesOptions;
 use crate::turmoil_host::DiskFaults;
@@ -121,7 +121,7 @@ pub struct Faults {
     pub loss_permille: u64,
 }
 
-/// A seed modulo this decides whether order is checked, and which nodes lack cuts. All nodes of a simulation agree in it.
+/// A seed modulo this decides whether order is checked. All nodes of a simulation agree in it.
 const ORDER_VARIANTS: u64 = 13;
 
 impl Options {
@@ -172,6 +172,17 @@ impl Options {
         (drawn >> 8) * ORDER_VARIANTS + self.seed % ORDER_VARIANTS
     }
 
+    /// Makes these the options of node `number` of several. It gets a seed of its own, and all but the first also a shard count.
+    pub(crate) fn become_node(&mut self, number: usize) {
+        self.seed = self.seed_of_node(number);
+        if number > 0 {
+            let mut rng = Rng::from_seed(self.seed ^ 0x73ad);
+            let least = self.cluster.map_or(1, |cluster| cluster.aim.shards_min());
+            self.shards = least.max(1 + rng.below(4) as u16);
+            self.accept_shards = 1 + rng.below(self.shards.into()) as u16;
+        }
+    }
+
     /// The settings of a node with a log, whatever its role.
     pub(crate) fn settings(&self) -> Settings {
         let mut settings = Settings::default();
@@ -201,30 +212,14 @@ impl Options {
         settings
     }
 
-    fn order_variant(&self) -> u64 {
-        // With cuts, members hardly ever lack different entries, which these scenarios are about.
-        let scatters = self
-            .cluster
-            .as_ref()
-            .is_some_and(|of| matches!(of.aim, Aim::Scattered | Aim::MidCatchUp));
-        match self.seed % ORDER_VARIANTS {
-            2..8 if scatters && self.scopes.is_none() => ORDER_VARIANTS - 1,
-            variant => variant,
-        }
-    }
-
     /// Whether a further client checks the order of writes. The other seeds keep their quiet times, and may use database 0 alone.
     pub(crate) fn has_witness(&self) -> bool {
-        self.order_variant() < 6
+        self.seed % ORDER_VARIANTS < 6
     }
 
-    /// Whether this node replicates without cuts, as earlier releases do.
-    pub(crate) fn lacks_cuts(&self) -> bool {
-        match self.order_variant() {
-            ..8 => false,
-            8..10 => Rng::from_seed(self.seed).below(2) == 0,
-            _ => true,
-        }
+    /// Whether this node asks its primary for values in place of derived effects, as the reader of a view does.
+    pub(crate) fn needs_values(&self) -> bool {
+        self.replication.is_some() && Rng::from_seed(self.seed).below(3) == 0
     }
 
     /// From which size on a value is large, unless that is as in production.

@@ -47,7 +47,6 @@ fn members_that_mishandle_their_data_are_found() {
         "no-keep-alives",
         "forgotten-address",
         "no-checkpoint",
-        "rehomed-member",
         "shown-abandoned",
         "fixed-upstream",
         "counted-outsider",

@@ -202,9 +202,10 @@ fn the_checks_find_entries_that_are_lost() {
 #[test]
 fn the_checks_find_writes_that_a_crash_loses_or_reorders() {
     let mutants = [
-        "ignored-ledger",
+        "reply-before-sync",
         "reply-before-write",
-        "separate-recovery",
+        "split-unit",
+        "early-epoch",
         "ungrouped-pipeline",
     ]
     .map(|name| {

@@ -27,6 +27,7 @@ enum Fault {
     QueuedOneByOne,
     NoPermitForUnits,
     EarlyClock,
+    IgnoredPins,
 }
 
 struct Process {
@@ -147,6 +148,31 @@ fn clock_ticks(process: &Arc<Process>) {
         !seen[0].is_empty() || process.read_one(0)[0].1 >= now,
         "time runs backwards"
     );
+}
+
+/// The clock stands for the open epoch, which a batch pins at the point where it reads the time.
+fn epoch_closes_during_a_unit(process: &Arc<Process>) {
+    let latch = process.stores[0].lock();
+    let sender = sender(process, 'a');
+    process.clock.store(1, SeqCst);
+    let open = process.now();
+    let looks = process.fault != Fault::IgnoredPins && process.queues.len(BOTH[0]) > 0;
+    let pinned = looks.then(|| process.queues.find(BOTH[0], |(_, epoch)| Some(*epoch)));
+    let epoch = pinned.flatten().map_or(open, |pinned| pinned.min(open));
+    drop(latch);
+    sender.join().expect("no panic");
+    assert!(process.read_one(0)[0].1 >= epoch, "epochs run backwards");
+}
+
+#[test]
+fn a_batch_behind_a_unit_has_no_earlier_epoch() {
+    explore(Fault::None, epoch_closes_during_a_unit);
+}
+
+#[test]
+#[should_panic(expected = "epochs run backwards")]
+fn a_unit_that_ignores_queued_batches_is_logged_behind_them() {
+    explore(Fault::IgnoredPins, epoch_closes_during_a_unit);
 }
 
 #[test]

@@ -105,7 +105,8 @@ pub(crate) fn simulate(mut options: Options, run: &Run) -> Report {
     let nodes = [NODE, REPLICA].map(|name| {
         let number = usize::from(name == REPLICA);
         let mut options = (*context.options).clone();
-        (options.seed, options.disk) = (options.seed_of_node(number), Some(disks[number]));
+        options.become_node(number);
+        options.disk = Some(disks[number]);
         let make_shard = Rc::new(move |seat| start(seat, name, policy));
         let trace = Rc::new(context.trace.of_node(number as u8 + 1));
         let node = Node::new(&context, Rc::new(options), trace, run.sabotage, make_shard);

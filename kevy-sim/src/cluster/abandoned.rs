@@ -7,7 +7,6 @@ use super::troubles::{Remedy, Troubles};
 use crate::members::Scene;
 use crate::reply::request;
 use crate::world::{World, simulated_time, sleep};
-use kevy_proto::ids::ShardId;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -23,13 +22,7 @@ impl Troubles {
         self.record(sim, "all streams closed, then crash", primary, "");
         self.play.wants_probe.set(true);
         self.play.administrator.ring();
-        let shards = self.play.context().options.shards;
-        let streams = |replica| (0..shards).map(move |shard| (replica, ShardId(shard)));
-        self.closed = self
-            .others_of(primary)
-            .into_iter()
-            .flat_map(streams)
-            .collect();
+        self.closed = self.others_of(primary);
         let from =
             sim.elapsed() + Duration::from_millis(WRITE_MILLIS / 2) + self.millis(WRITE_MILLIS / 2);
         let until = from + MAX_LAG * 2;

@@ -6,7 +6,6 @@ use super::troubles::{Cut, Remedy, Troubles};
 use crate::members::Scene;
 use crate::turmoil_host::Crash;
 use crate::world::World;
-use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
 /// What the troubles of one simulation aim at.
@@ -161,8 +160,7 @@ impl Troubles {
         (from + self.rng.below(to - from)) as f64 / 100.0
     }
 
-    /// Each shard reaches as many replicas as are needed to acknowledge, others for each shard, until the primary crashes: then
-    /// nobody has everything.
+    /// The stream reaches only as many replicas as are needed to acknowledge, until the primary crashes.
     pub(super) fn scatter(&mut self, sim: &mut World, primary: usize) {
         self.record(sim, "streams closed, then crash", primary, "");
         let needed = (self.play.options().min_replicas as usize).max(1);
@@ -170,12 +168,7 @@ impl Troubles {
         let mut replicas = self.others_of(primary);
         let first = self.rng.below(replicas.len() as u64) as usize;
         replicas.rotate_left(first);
-        for shard in 0..self.play.context().options.shards {
-            let closed = replicas.iter().skip(needed);
-            let closed = closed.map(|replica| (*replica, ShardId(shard)));
-            self.closed.extend(closed);
-            replicas.rotate_left(1);
-        }
+        self.closed.extend(replicas.iter().skip(needed));
         self.closed_until = sim.elapsed() + Duration::from_millis(300 + self.rng.below(2_500));
         let down_for = self.down_afters(3.0);
         let crash = Remedy::Crash(primary, down_for);

@@ -76,7 +76,7 @@ impl CrashPoints {
 }
 
 impl Troubles {
-    /// The primary, its followers or all of them crash with one part of their next transaction logged.
+    /// The primary, its followers or all of them crash between the write and the sync of their next transaction.
     pub(super) fn tear_transaction(&mut self, primary: usize) {
         let members = match self.rng.below(3) {
             0 => vec![primary],
@@ -87,7 +87,7 @@ impl Troubles {
             self.play.crash_points.arm(
                 member,
                 Mark::CrashedInTransaction,
-                Tripwire::trip_after_part,
+                Tripwire::trip_at_transaction,
             );
         }
     }
@@ -102,7 +102,7 @@ impl Troubles {
             &mut self.rng,
             &[Point::SnapshotBegins, Point::SnapshotInstalled],
         );
-        self.await_point(point, 8);
+        self.await_point(point, 16);
     }
 
     pub(super) fn interrupt_catch_up(&mut self, sim: &mut World, primary: usize) {
@@ -110,9 +110,8 @@ impl Troubles {
         self.await_point(Point::CatchUp, 3);
     }
 
-    fn await_point(&mut self, point: Point, operations_per_shard: u64) {
-        let shards = u64::from(self.play.context().options.shards);
-        let operations = self.rng.below(operations_per_shard * shards);
+    fn await_point(&mut self, point: Point, most_operations: u64) {
+        let operations = self.rng.below(most_operations);
         self.play
             .crash_points
             .awaited
@@ -130,9 +129,7 @@ impl Troubles {
             let (crash, down_for) = (self.draw_crash(member), self.downtime());
             self.crash_for(sim, member, crash, false, down_for);
             if self.rng.below(3) == 0 {
-                let operations = 1 + self
-                    .rng
-                    .below(12 * u64::from(self.play.context().options.shards));
+                let operations = 1 + self.rng.below(16);
                 self.play
                     .crash_points
                     .arm(member, Mark::CrashedInRecovery, |tripwire| {

@@ -35,7 +35,7 @@ pub use options::{ClusterOptions, MEMBERS_MAX};
 use crate::checks::Violation;
 use crate::checks::durability::{Counter, PowerLoss};
 use crate::history::History;
-use crate::members::{Findings, Loss, Role, Scene, Shared, Stage, What, number_of};
+use crate::members::{Findings, Loss, Role, Scene, Shared, Stage, number_of};
 use crate::simulation::Run;
 use crate::swarm::Options;
 use crate::turmoil_host::{Hooks, Node, OnElection};
@@ -45,7 +45,6 @@ use kevy_node::events::NodeEvent;
 use kevy_node::settings::Settings;
 use kevy_node::shard::ShardConfig;
 use kevy_proto::election::{Envelope, NodeId};
-use kevy_proto::rng::Rng;
 use observer::Observer;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -178,16 +177,6 @@ impl Scene for Play {
     fn prepare(stage: &Stage<Self>) {
         for disk in stage.nodes.iter().flat_map(|node| &node.disk) {
             stage.play.crash_points.add_member(&disk.tripwire);
-        }
-        let mut rng = Rng::from_seed(stage.play.context().options.seed ^ 0x73ad);
-        if stage.play.options().aim == Aim::Resized && rng.below(3) == 0 {
-            // The machines differ from the first start on.
-            for (member, threads) in stage.threads.iter().enumerate() {
-                let count = threads.draw_other(&mut rng);
-                threads.set(count);
-                let what = What::Trouble(format!("threads = {count}"));
-                stage.play.findings().note_at(Duration::ZERO, member, what);
-            }
         }
     }
 

@@ -64,7 +64,7 @@ impl Outsider {
 fn node(context: &Context, run: &Run) -> Option<Node> {
     let mut options = (*context.options).clone();
     let cluster = options.cluster.take().filter(|_| is_present(&options))?;
-    options.seed = options.seed_of_node(OUTSIDER);
+    options.become_node(OUTSIDER);
     options.disk = Some(DiskOptions {
         faults: DiskFaults::default(),
         ..cluster.disks[0]

@@ -50,7 +50,7 @@ async fn intrude(play: Rc<Play>) {
                 resigned: Epoch(0),
                 free: false,
                 blank: false,
-                positions: Positions::empty(options.shards),
+                positions: Positions::empty(1),
                 stream_port: Some(replication_port(ShardId(0))),
             }),
         };

@@ -8,7 +8,7 @@ use std::cell::Cell;
 enum State {
     #[default]
     Off,
-    AfterPart,
+    AtTransaction,
     After(u64),
 }
 
@@ -21,9 +21,9 @@ impl Tripwire {
         self.0.set(State::After(operations));
     }
 
-    /// Trips when one shard writes its part of a cross-shard transaction.
-    pub(crate) fn trip_after_part(&self) {
-        self.0.set(State::AfterPart);
+    /// Trips once an entry with several effects is written, and before it is synced.
+    pub(crate) fn trip_at_transaction(&self) {
+        self.0.set(State::AtTransaction);
     }
 
     pub(crate) fn disarm(&self) {
@@ -39,19 +39,19 @@ impl Tripwire {
         match self.0.get() {
             State::After(0) => return true,
             State::After(left) => self.trip_after(left - 1),
-            State::AfterPart if writes_part(action) => self.trip_after(0),
-            State::AfterPart | State::Off => {}
+            State::AtTransaction if writes_transaction(action) => self.trip_after(0),
+            State::AtTransaction | State::Off => {}
         }
         false
     }
 }
 
-fn writes_part(action: &DiskAction) -> bool {
+fn writes_transaction(action: &DiskAction) -> bool {
     let DiskAction::Write { bytes, .. } = action else {
         return false;
     };
     let entries = Entries::of(bytes.get(FRAME_HEADER_BYTES..).unwrap_or_default());
     entries
         .map_while(Result::ok)
-        .any(|entry| matches!(entry, Entry::Part(..)))
+        .any(|entry| matches!(entry, Entry::Effects(effects) if effects.len() > 1))
 }

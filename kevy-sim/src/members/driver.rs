@@ -261,7 +261,7 @@ impl<P: Scene> Stage<P> {
 fn member<P: Scene>(play: &Rc<P>, number: usize, run: &Run) -> Node {
     let (context, cluster) = (play.context(), play.options());
     let mut options = (*context.options).clone();
-    options.seed = options.seed_of_node(number);
+    options.become_node(number);
     options.drift_ppm = cluster.drifts_ppm[number];
     options.unix_offset_millis = unix_offset_millis(&**play, number);
     options.disk = Some(cluster.disks[number]);

@@ -77,8 +77,8 @@ pub(crate) struct Troubles<P> {
     pub(super) exited: Vec<usize>,
     pub(super) operator: Option<Operator>,
     pub(crate) wipes_left: u32,
-    /// Which shards of which replicas do not reach the primary, and until when.
-    pub(crate) closed: Vec<(usize, ShardId)>,
+    /// Which replicas do not reach the primary, and until when.
+    pub(crate) closed: Vec<usize>,
     pub(crate) closed_until: Duration,
 }
 
@@ -164,8 +164,8 @@ impl<P: Scene> Troubles<P> {
             self.end(sim, remedy);
         }
         if now < self.closed_until {
-            for (member, shard) in &self.closed {
-                self.nodes[*member].upstream.sever_stream(*shard);
+            for member in &self.closed {
+                self.nodes[*member].upstream.sever_stream(ShardId(0));
             }
         }
         if self.left > 0 && self.next_at <= now {

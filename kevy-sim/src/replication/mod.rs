@@ -270,7 +270,7 @@ impl Stage {
 fn node(play: &Rc<Play>, number: NodeNumber, run: &Run) -> Node {
     let context = &play.context;
     let mut options = (*context.options).clone();
-    options.seed = options.seed_of_node(number);
+    options.become_node(number);
     options.disk = Some(play.options().disks[number]);
     let trace = Rc::new(context.trace.of_node(number as u8 + 1));
     let make_shard = make_shard(

@@ -285,23 +285,6 @@ impl SimulatedDisk {
         Ok(())
     }
 
-    /// A write that takes no time. False if there is no such file, or no room.
-    pub(crate) fn write_at_once(&self, name: &str, offset: u64, bytes: &Bytes) -> bool {
-        let is_sick = self.suffers(Sickness::Hung) || self.suffers(Sickness::Failing);
-        let has_room = !is_sick && self.check_room(name, offset as usize + bytes.len()).is_ok();
-        let mut inner = self.inner.borrow_mut();
-        let Some(file) = inner.files.get_mut(name).filter(|_| has_room) else {
-            return false;
-        };
-        file.land(offset, bytes);
-        file.unsynced.push(Unsynced {
-            offset,
-            bytes: bytes.clone(),
-            state: WriteState::Landed,
-        });
-        true
-    }
-
     async fn write(&self, name: &str, offset: u64, bytes: Bytes) -> io::Result<()> {
         let end = offset as usize + bytes.len();
         let before = self

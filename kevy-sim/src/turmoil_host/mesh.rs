@@ -5,7 +5,6 @@ use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::{Event, Trace};
 use kevy_node::message::Message;
-use kevy_node::replication::{NodeMessage, ShardMessage};
 use kevy_node::shard::Mutation;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -33,7 +32,7 @@ pub enum Sabotage {
     ReorderedPipeline,
     /// A script stops at an undeclared key of another store, and keeps its writes.
     HalfRunScript,
-    /// A write is acknowledged although an earlier commit group is not durable everywhere.
+    /// Another name for [`Mutant::ReplyBeforeSync`](crate::mutant::Mutant::ReplyBeforeSync).
     IgnoredLedger,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
@@ -69,7 +68,7 @@ pub enum Sabotage {
     UnobservedWrite,
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
-    /// A member spreads its keys over a changed thread count.
+    /// Injects nothing: a member may change its thread count.
     RehomedMember,
     /// A primary and its replicas treat `everysec` as `no`.
     LateSync,
@@ -90,7 +89,7 @@ impl Sabotage {
             Self::HalfRunScript => Some(Mutation::HalfRunScript),
             Self::ForgedGrants => Some(Mutation::PartialWrite),
             Self::LostEntries => Some(Mutation::LostEntries),
-            Self::IgnoredLedger => Some(Mutation::IgnoredLedger),
+            Self::IgnoredLedger => Some(Mutation::ReplyBeforeSync),
             Self::ReplyBeforeWrite => Some(Mutation::ReplyBeforeWrite),
             Self::StaleDiscovery => Some(Mutation::StaleDiscovery),
             Self::RefusedUnknown => Some(Mutation::RefusedUnknown),
@@ -104,7 +103,7 @@ impl Sabotage {
             Self::RepeatedPublication => Some(Mutation::RepeatedPublication),
             Self::LostPublication => Some(Mutation::LostPublication),
             Self::UnstagedChanges => Some(Mutation::UnstagedChanges),
-            Self::UngroupedUpstream => Some(Mutation::UngroupedUpstream),
+            Self::UngroupedUpstream => Some(Mutation::SplitUnit),
             Self::StaggeredDump => Some(Mutation::StaggeredDump),
             Self::UnobservedWrite => Some(Mutation::UnobservedWrite),
             Self::OverdrawnBudget => Some(Mutation::OverdrawnBudget),
@@ -170,7 +169,6 @@ impl Queues {
             marks.meet(Mark::QueueFull);
             return Err(message);
         }
-        meet_situation(&message, marks);
         let (from, to) = (from.0, to.0);
         let kind = kind(&message);
         trace.record(now, Event::Queued { from, to, kind });
@@ -250,32 +248,6 @@ impl Queues {
                 Message::Release(_) | Message::Wake
             ) | (Some(Sabotage::LostReplies), Message::Dispatched(_))
         )
-    }
-}
-
-fn meet_situation(message: &Message, marks: &Marks) {
-    if let Message::FromNode(message) = message {
-        meet_order(message, marks);
-    } else if let Message::ToNode(message) = message {
-        meet_news(message, marks);
-    }
-}
-
-/// What a node has its shards do.
-fn meet_order(message: &ShardMessage, marks: &Marks) {
-    if matches!(message, ShardMessage::LetGo { .. }) {
-        marks.meet(Mark::ReleasedTogether);
-    } else if matches!(message, ShardMessage::Hide) {
-        marks.meet(Mark::StateHidden);
-    }
-}
-
-/// What a shard tells its node.
-fn meet_news(message: &NodeMessage, marks: &Marks) {
-    if matches!(message, NodeMessage::Full) {
-        marks.meet(Mark::HeldTooMuch);
-    } else if matches!(message, NodeMessage::Prepared(_, false)) {
-        marks.meet(Mark::ReleaseRefused);
     }
 }
 

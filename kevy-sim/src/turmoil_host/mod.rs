@@ -28,16 +28,16 @@ use crate::client::Context;
 use crate::marks::{Mark, Marks};
 use crate::swarm::Options;
 use crate::trace::Trace;
-use crate::world::{Bell, Task, TaskSet, current_host, simulated_time, sleep, spawn};
+use crate::world::{Bell, Task, TaskSet, simulated_time, sleep, spawn};
 use connection::{Connection, Inbox};
 use kevy_elect::Memory;
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::restart::{Restart, keep_shard_count};
+use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::{ReplicationRole, Settings, Startup};
+use kevy_node::settings::{Settings, Startup};
 use kevy_node::shard::{GroupMemory, Shard, ShardConfig};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
@@ -128,7 +128,7 @@ pub struct Upstream {
 /// One of them.
 struct Line {
     shard: ShardId,
-    /// It is one of the election; else it streams the log of its shard.
+    /// It is one of the election; else it streams the log.
     is_of_election: bool,
     connection: Weak<Connection>,
 }
@@ -157,7 +157,7 @@ impl Upstream {
         self.sever_lines(|_| choose());
     }
 
-    /// Ends those over which the log of `shard` comes.
+    /// Ends those of `shard` over which the log comes. Only shard 0 has any.
     pub fn sever_stream(&self, shard: ShardId) {
         self.sever_lines(|line| line.shard == shard && !line.is_of_election);
     }
@@ -274,30 +274,15 @@ impl Node {
     /// The first error of a shard.
     pub async fn run(mut self) -> io::Result<()> {
         let mut settings = Settings::default();
-        settings.server.threads = self.options.shards;
-        settings.server.accept_shards = Some(self.options.accept_shards);
-        if self.elects() && self.sabotage != Some(Sabotage::RehomedMember) {
+        if self.elects() {
             settings.cluster.peers = Some(String::new());
-        } else if current_host().is_some_and(crate::replication::is_replica) {
-            settings.replication.role = ReplicationRole::Replica;
         }
         self.resume_scopes(&mut settings).await?;
-        if let Some(disk) = &self.disk {
-            keep_shard_count(&mut disk.reliable(), &mut settings)
-                .await
-                .map_err(io::Error::other)?;
-        }
         loop {
-            let options = Rc::make_mut(&mut self.options);
-            (options.shards, options.accept_shards) =
-                (settings.server.threads, settings.accepting_shards());
             match self.run_shards().await {
-                Ok(Some(restart)) => settings = self.prepare_restart(&restart).await?,
+                Ok(Some(restart)) => self.prepare_restart(&restart).await?,
                 Ok(None) => return Ok(()),
                 Err(error) => self.heal(error).await?,
-            }
-            if settings.server.threads != self.options.shards {
-                self.marks.meet(Mark::ShardsAdopted);
             }
             // The aborted acceptors free their ports.
             sleep(Duration::from_millis(1)).await;

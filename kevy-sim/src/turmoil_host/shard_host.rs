@@ -423,7 +423,7 @@ impl Mesh for ShardHost {
         };
         Injection::new(self.process.queues.mutation(), is_contended)
             .with_listener(crate::events::dispatch)
-            .without_cuts(self.process.options.lacks_cuts())
+            .needing_values(self.process.options.needs_values())
             .with_large_value_bytes(self.process.options.large_value_bytes())
     }
 

@@ -32,8 +32,7 @@ impl Node {
         Ok(())
     }
 
-    /// Returns the settings to start with.
-    pub(super) async fn prepare_restart(&mut self, restart: &Restart) -> io::Result<Settings> {
+    pub(super) async fn prepare_restart(&mut self, restart: &Restart) -> io::Result<()> {
         if let Some(disk) = &self.disk {
             let unix_ms = simulated_time().as_millis() as i64;
             prepare_restart(&mut disk.reliable(), restart, unix_ms)
@@ -43,7 +42,7 @@ impl Node {
         if restart.settings().cluster.scopes.is_none() {
             Rc::make_mut(&mut self.options).scopes = None;
         }
-        Ok(restart.settings().clone())
+        Ok(())
     }
 
     /// After a failed start, sets the files aside that the simulator has damaged.

@@ -24,7 +24,7 @@ pub enum NodeEvent<'a> {
     EntryRejected(u64),
     /// The primary's snapshot could not be used, for this reason.
     SnapshotRejected(&'a str),
-    /// The primary's snapshot replaced the shard's keys in memory.
+    /// The primary's snapshot replaced the keys in memory.
     SnapshotInstalled,
     /// A request of the client with this name was refused.
     Refused(&'a [u8]),
@@ -40,10 +40,10 @@ pub enum NodeEvent<'a> {
     SnapshotSaved,
     /// A step of a snapshot has left a collection partly written.
     SnapshotInPieces,
-    /// The value of a `RENAME` is in the destination's log.
+    /// The value of a `RENAME` is in the log.
     RenameStaged,
     /// Recovery found a partial frame at the end of the log.
     TornTail,
-    /// Recovery dropped a torn cross-shard transaction.
-    TransactionDropped,
+    /// A replica has stopped serving reads, because its keys are to be replaced.
+    Hidden,
 }

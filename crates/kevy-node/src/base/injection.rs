@@ -18,8 +18,8 @@ pub enum Mutation {
     PartialWrite,
     /// Entries that a command borrowed from other stores do not go back.
     LostEntries,
-    /// A write counts as durable although an earlier commit group is not.
-    IgnoredLedger,
+    /// Under `always` a reply does not wait until its frame is durable.
+    ReplyBeforeSync,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
     /// A unit commits in an epoch that its shard has read before it had its latches.
@@ -50,8 +50,6 @@ pub enum Mutation {
     LostPublication,
     /// A sorted set is renamed without what was added to it while it was staged.
     UnstagedChanges,
-    /// What a Redis has sent is logged shard by shard, without a commit group.
-    UngroupedUpstream,
     /// A backup begins in each store only when its walk comes there.
     StaggeredDump,
     /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
@@ -64,11 +62,11 @@ pub enum Mutation {
     HalfVisibleBatch,
     /// Every other store runs its newest part first.
     OppositeOrders,
-    /// A replica applies each stream as it comes, without waiting for cuts.
+    /// A replica applies one store's share of each batch with the next batch.
     ShardAhead,
-    /// Recovery keeps all of each log, whatever the others have lost.
-    SeparateRecovery,
-    /// A write does not depend on the unanswered requests of its connection.
+    /// A frame ends between the stores of a unit.
+    SplitUnit,
+    /// A batch pins no epoch, so each of its parts commits in the one that is open then.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
@@ -112,7 +110,7 @@ pub struct Injection {
     is_contended: Option<Box<IsContended>>,
     listener: Option<fn(NodeEvent<'_>)>,
     large_value_bytes: Option<usize>,
-    lacks_cuts: bool,
+    needs_values: bool,
 }
 
 impl Injection {
@@ -126,7 +124,7 @@ impl Injection {
             is_contended: Some(Box::new(is_contended)),
             listener: None,
             large_value_bytes: None,
-            lacks_cuts: false,
+            needs_values: false,
         }
     }
 
@@ -137,10 +135,10 @@ impl Injection {
         self
     }
 
-    /// Lets the node replicate without cuts, as earlier releases do.
+    /// Lets a replica ask for values in place of derived effects, as the reader of a view does.
     #[must_use]
-    pub fn without_cuts(mut self, lacks_cuts: bool) -> Self {
-        self.lacks_cuts = lacks_cuts;
+    pub fn needing_values(mut self, needs_values: bool) -> Self {
+        self.needs_values = needs_values;
         self
     }
 
@@ -185,6 +183,10 @@ impl Env {
     #[inline]
     pub(crate) fn forces_batch(&mut self) -> bool {
         self.is_contended(&[])
+    }
+
+    pub(crate) fn needs_values(&self) -> bool {
+        cfg!(feature = "mutations") && self.injection.needs_values
     }
 
     pub(crate) fn large_value_bytes(&self) -> Option<usize> {

@@ -269,6 +269,8 @@ impl Log {
             && replicated.is_none()
         {
             u64::MAX
+        } else if env.is_mutant(Mutation::ReplyBeforeSync) {
+            self.written()
         } else {
             self.safe()
         };

@@ -66,8 +66,7 @@ pub(crate) struct Exec {
     member_time: std::time::Duration,
     /// On shard 0: what the shards were last told of the node: whether it streams, and whether no key may expire.
     node_state: (bool, bool),
-    /// Only in a mutant of the simulator: an epoch that was read before the latches.
-    pub(crate) early_epoch: Option<u64>,
+    mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,
     /// Kept for its memory.

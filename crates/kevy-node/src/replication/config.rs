@@ -70,7 +70,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         .filter(|_| env.elects());
     capabilities.databases = true;
     capabilities.labels = true;
-    capabilities.derive = true;
+    capabilities.derive = !env.needs_values();
     sink.set_capabilities(capabilities);
     sink
 }

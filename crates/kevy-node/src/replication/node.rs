@@ -84,6 +84,7 @@ impl Replication {
             ShardMessage::Hide => {
                 self.note_replacement_by_redis(cx);
                 self.set_shown(false);
+                cx.env.emit(NodeEvent::Hidden);
                 self.tell_node(NodeMessage::Hidden);
             }
             ShardMessage::AllHidden => {

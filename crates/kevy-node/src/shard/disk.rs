@@ -1,7 +1,6 @@
 //! Joins the log to the host's disk, to the stores and to replication.
 
 use super::Shard;
-use crate::base::Mutation;
 use crate::election::ElectionState;
 use crate::replication::Replication;
 use crate::scopes::Scoping;
@@ -107,9 +106,7 @@ impl Shard {
         if !(must_look || (is_first && self.replication.is_some())) {
             return;
         }
-        if self.env.is_mutant(Mutation::EarlyEpoch) {
-            self.read_epoch_early();
-        }
+
         self.stores.begin_collection();
         let lease = self.authority().lease;
         self.with_log(|log, env, stores| {
@@ -118,16 +115,6 @@ impl Shard {
             log.settle(env, stores);
         });
         self.durability.attend_log();
-    }
-
-    /// The mutant's next units commit in the epoch that is open now, before they have their latches.
-    fn read_epoch_early(&mut self) {
-        if let Some(epoch) = self.exec.early_epoch.take() {
-            self.stores.unpin(epoch);
-        } else if self.env.id() != ShardId(0) && self.stores.owes_collection() {
-            self.with_log(|log, env, stores| log.collect(env, stores));
-            self.exec.early_epoch = Some(self.stores.lanes().pin(1));
-        }
     }
 
     /// On shard 0: logs every commit so far, and puts it into the stream. Latches may be released.

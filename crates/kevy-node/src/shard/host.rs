@@ -249,11 +249,9 @@ pub trait Storage {
     }
 
     /// Unused: no shard calls this.
-    #[doc(hidden)]
     fn sync_for(&mut self, _request: ProxySync) {}
 
     /// Unused: no shard calls this.
-    #[doc(hidden)]
     fn write_for(&mut self, _owner: ShardId, _operation: &DiskOperation) -> bool {
         false
     }

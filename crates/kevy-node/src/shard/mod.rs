@@ -303,6 +303,7 @@ impl Shard {
         stats.turns += 1;
         self.durability.note_turn(took);
         if cfg!(any(debug_assertions, feature = "mutations")) {
+            self.end_turn_as_mutant();
             self.check();
         }
     }

@@ -8,8 +8,8 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_node::healing;
 use kevy_node::log::memory_disk::MemoryDisk;
 use kevy_node::log::{
-    CHECKPOINT_FILE, DirectoryWriter, FileState, LAYOUT_FILE, Layout, Opener, at_once,
-    check_rollback, cut_log, inspect_directory, is_shard_file, load_directory, plan_repair,
+    CHECKPOINT_FILE, DirectoryWriter, FileState, Opener, at_once, check_rollback, cut_log,
+    inspect_directory, is_shard_file, load_directory, plan_repair,
 };
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::rng::Rng;
@@ -75,14 +75,6 @@ pub(super) fn import(
         at_once(writer.put(&mut disk, &entry)).expect("the disk is reliable");
     }
     at_once(writer.finish(&mut disk)).expect("the disk is reliable");
-}
-
-/// The shard count of a directory.
-pub(super) fn shards(disk: &SimulatedDisk) -> Option<u16> {
-    disk.look(LAYOUT_FILE, |bytes| {
-        let layout: Layout = str::from_utf8(bytes?).ok()?.parse().ok()?;
-        Some(layout.shards)
-    })
 }
 
 /// Flips a bit in a log, a snapshot or a manifest, and returns where. `None` if the bit is of no use, or if it is in the last

@@ -109,7 +109,7 @@ impl<P: Scene> Stage<P> {
         }
         for member in members.clone() {
             let node = &self.nodes[member];
-            import(&*self.play, node, node.options.shards, &mut rng);
+            import(&*self.play, node, &mut rng);
             let what = What::Trouble("brings data".into());
             self.play.findings().note_at(Duration::ZERO, member, what);
         }
@@ -155,13 +155,19 @@ impl<P: Scene> Stage<P> {
 }
 
 /// Writes a directory as `kevy import` does, with keys under every prefix.
-fn import(play: &impl Scene, node: &Node, shards: u16, rng: &mut Rng) {
+fn import(play: &impl Scene, node: &Node, rng: &mut Rng) {
     let (holdings, prefixes) = (&play.shared().holdings, play.prefixes());
     let keys: Vec<_> = (prefixes.iter().cycle())
         .take(prefixes.len() * (1 + rng.below(4) as usize))
         .map(|prefix| holdings.new_key(prefix))
         .collect();
-    files::import(disk_of(node), shards, (0, &keys), rng.next_u64());
+    // With several shards the directory is like one of an earlier release, and is converted at the start.
+    files::import(
+        disk_of(node),
+        node.options.shards,
+        (0, &keys),
+        rng.next_u64(),
+    );
     keys.into_iter().for_each(|key| holdings.owe(key));
 }
 
@@ -308,11 +314,9 @@ impl<P: Scene> Troubles<P> {
                 Loss::Disk
             }
             Operation::NewDisk | Operation::OwnData => {
-                // With another count than the group's it is ignored until it is reset.
-                let shards = files::shards(disk).unwrap_or(node.options.shards);
                 holdings.destroy(member, || disk.wipe());
                 if operation == Operation::OwnData {
-                    import(&*self.play, node, shards, rng);
+                    import(&*self.play, node, rng);
                 }
                 Loss::Disk
             }

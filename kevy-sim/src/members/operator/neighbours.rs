@@ -121,7 +121,7 @@ fn neighbour<P: Scene>(play: &Rc<P>, number: usize, run: &Run) -> Node {
     const FIRST_NUMBER: usize = 16;
     let context = play.context();
     let mut options = (*context.options).clone();
-    options.seed = options.seed_of_node(FIRST_NUMBER + number);
+    options.become_node(FIRST_NUMBER + number);
     options.disk = Some(DiskOptions {
         faults: DiskFaults::default(),
         ..play.options().disks[number]

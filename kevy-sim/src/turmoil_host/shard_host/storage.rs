@@ -6,28 +6,9 @@ use crate::trace;
 use crate::world::spawn;
 use kevy_node::host::{Disk, Event, Storage};
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
-use kevy_proto::ids::ShardId;
 use std::rc::Rc;
 
 impl Storage for ShardHost {
-    /// Half of these writes go back to their owner, where they may be slow, fail or be torn.
-    fn write_for(&mut self, owner: ShardId, operation: &DiskOperation) -> bool {
-        let (Some(disk), DiskAction::Write { offset, bytes }) =
-            (&self.process.disk, &operation.action)
-        else {
-            return false;
-        };
-        let is_written =
-            self.rng.below(2) == 0 && disk.write_at_once(&operation.file, *offset, bytes);
-        if is_written {
-            self.record(trace::Event::Disk {
-                shard: owner.0,
-                what: action_name(&operation.action),
-            });
-        }
-        is_written
-    }
-
     fn start(&mut self, operation: DiskOperation) {
         let DiskOperation { task, file, action } = operation;
         let Some(mut disk) = self.process.disk.clone() else {

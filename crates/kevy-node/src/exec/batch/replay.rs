@@ -218,6 +218,11 @@ impl Shard {
     pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
         sorter.target = Target::Stream(epoch);
         if !self.stores.is_exclusive() {
+            if self.env.is_mutant(Mutation::ShardAhead)
+                && let Some(share) = sorter.by_store.first_mut()
+            {
+                std::mem::swap(share, &mut self.exec.mutants.withheld);
+            }
             let shares = self.push_sorted(&mut sorter);
             self.stores.release();
             return self.start_replays(&shares);

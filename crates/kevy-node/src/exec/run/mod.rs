@@ -6,6 +6,7 @@ pub(super) mod following;
 pub(super) mod keys;
 pub(super) mod latching;
 pub(super) mod multi;
+pub(super) mod mutants;
 pub(super) mod prefetch;
 pub(super) mod preload;
 pub(super) mod renames;

@@ -242,9 +242,12 @@ impl Shard {
             return;
         }
         self.commit_for_followers(has_written);
+        if self.commit_as_mutant() {
+            return;
+        }
         // The epoch is read before the queues: a batch that is not found there pins no earlier one.
         let queues = &self.shared.queues;
-        if let (&[id], None) = (self.stores.held(), self.exec.early_epoch) {
+        if let &[id] = self.stores.held() {
             self.stores.number_barriers();
             let before_queued = |open: u64| queues.first_pinned(id).map_or(open, |of| of.min(open));
             let epoch = self.stores.commit(id, before_queued);
@@ -257,12 +260,12 @@ impl Shard {
             .held()
             .iter()
             .filter_map(|id| queues.first_pinned(*id));
-        self.commit_held(queued.chain(self.exec.early_epoch).fold(open, u64::min));
+        self.commit_held(queued.fold(open, u64::min));
         self.stores.unpin(open);
     }
 
     /// Commits what is staged in the latched stores, in an epoch that is pinned.
-    fn commit_held(&mut self, epoch: u64) {
+    pub(super) fn commit_held(&mut self, epoch: u64) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
             let id = self.stores.held()[at];

@@ -4,7 +4,6 @@
 mod expired_hashes;
 mod late_fields;
 
-use crate::base::Mutation;
 use crate::clients::{Asker, Selection};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::Replication;
@@ -78,7 +77,7 @@ impl Shard {
         if self.try_latch_all() && self.begin_unit() && self.has_work_from_redis() {
             self.exec.asker = Asker::default();
             self.exec.unit.forget_client();
-            self.exec.upstream.is_at_work = !self.env.is_mutant(Mutation::UngroupedUpstream);
+            self.exec.upstream.is_at_work = true;
             // What was alive for the primary must be alive here.
             self.set_expiry_modes(ExpiryMode::Ignore);
             self.apply_share();

@@ -1,4 +1,4 @@
-//! `RENAME` of a large value to another shard: the value reaches the log in pieces.
+//! `RENAME` of a large value to another shard. While a reader of the log needs values, the value reaches it in pieces.
 
 use super::reload_tests::Durable;
 use super::*;
@@ -10,7 +10,7 @@ const FIELDS: usize = 20_000;
 const TURN_BYTES: usize = 100_000;
 
 /// Two shards, a large hash at `a` and a string at `b`, which belongs to the other shard.
-fn start() -> (Durable, [Client; 2]) {
+fn start_without_readers() -> (Durable, [Client; 2]) {
     let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let clients = [0, 1].map(|shard| durable.process.connect(shard, 0, Door::Main));
     for first in (0..FIELDS).step_by(1000) {
@@ -19,6 +19,15 @@ fn start() -> (Durable, [Client; 2]) {
         durable.process.ask(clients[0], &line);
     }
     durable.ask(clients[0], "SET b old\r\nPEXPIREAT a 1800000000000");
+    (durable, clients)
+}
+
+fn start() -> (Durable, [Client; 2]) {
+    let (mut durable, clients) = start_without_readers();
+    for shard in &mut durable.process.shards {
+        shard.own_store().set_needs_values(true);
+        shard.stores.release();
+    }
     (durable, clients)
 }
 
@@ -61,6 +70,17 @@ fn contents(durable: &mut Durable, client: Client) -> String {
 }
 
 #[test]
+fn a_rename_to_another_shard_logs_only_the_names() {
+    let (mut durable, [client, _]) = start_without_readers();
+    let before = log_bytes(&durable);
+    assert_eq!(durable.ask(client, "RENAME a b"), "+OK\r\n");
+    assert!(log_bytes(&durable) < before + 200);
+    let after = contents(&mut durable, client);
+    assert!(after.starts_with("+none\r\n+hash\r\n:1\r\n"), "{after}");
+    assert_eq!(recovered(&durable.disk), after);
+}
+
+#[test]
 fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
     let (mut durable, [client, _]) = start();
     let (before, mut disks) = (contents(&mut durable, client), Vec::new());
@@ -81,10 +101,10 @@ fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
 fn a_read_does_not_wait_until_pieces_are_written() {
     let (mut durable, [client, other]) = start();
     durable.process.send(client, b"RENAME a b\r\n");
-    let destination = |durable: &Durable| durable.process.shards[0].look(|of| of.log.sequence());
-    let (before, now) = (destination(&durable), durable.process.shards[0].env.now());
-    durable.process.shards[0].handle_time(now);
-    assert!(destination(&durable) > before);
+    let shard = &mut durable.process.shards[0];
+    assert!(!shard.stores.lanes().has_commits());
+    shard.handle_time(shard.env.now());
+    assert!(shard.stores.lanes().has_commits());
     assert_eq!(durable.process.ask(other, "GET b"), "$3\r\nold\r\n");
     assert_eq!(durable.process.ask(other, "SET b new"), "");
 }

@@ -26,7 +26,7 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
     }
 }
 
-/// A write may still be in the log buffer of another shard when that shard is asked how far its stream is.
+/// A write may still be in its lane when shard 0 is asked how far the stream is.
 #[test]
 fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
     let mut settings = Settings::default();
@@ -36,7 +36,7 @@ fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
     let client = primary.process.connect(1, 0, Door::Main);
     let write = format!("SET {} value\r\nREPL.TOKEN", key_on("k", 0, 2));
     let replies = primary.ask(client, &write);
-    assert!(replies.ends_with(":1,0\r\n"), "{replies}");
+    assert!(replies.ends_with(":1\r\n"), "{replies}");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn a_replica_that_is_loading_does_not_pass_for_a_primary() {
 }
 
 #[test]
-fn once_one_shard_serves_no_shard_turns_a_replica_away() {
+fn a_replica_that_connects_just_before_the_node_serves_is_not_turned_away() {
     let mut settings = Settings::default();
     settings.replication.role = ReplicationRole::Primary;
     let mut primary =
@@ -65,18 +65,12 @@ fn once_one_shard_serves_no_shard_turns_a_replica_away() {
     assert!((0..10_000).any(|_| {
         primary.turn_disks();
         primary.process.step();
-        !primary.process.shards.iter().all(Shard::is_loading)
+        primary.process.shards[0].durability.is_about_to_serve()
     }));
-    let late = primary
-        .process
-        .shards
-        .iter()
-        .position(Shard::is_loading)
-        .expect("shards begin one by one");
-    let (_, slot) = primary.process.connect(late as u16, 0, Door::Replication);
-    assert!(!primary.process.shards[late].wants_bytes(slot));
+    let (_, slot) = primary.process.connect(0, 0, Door::Replication);
+    assert!(!primary.process.shards[0].wants_bytes(slot));
     primary.process.settle();
-    let shard = &mut primary.process.shards[late];
+    let shard = &mut primary.process.shards[0];
     assert_eq!(
         (shard.poll_close(), shard.poll_readable()),
         (None, Some(slot))
