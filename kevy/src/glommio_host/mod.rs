@@ -313,7 +313,8 @@ impl Storage for GlommioHost {
             thread.collect(events);
         }
         if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
-            events.push(event);
+            // The replies of all shards wait for it, so it must not queue behind a slow request.
+            events.insert(0, event);
         }
     }
 

@@ -29,6 +29,8 @@ pub const READS_PER_TURN: usize = 2;
 pub const MESSAGES_PER_TURN: usize = 1024;
 /// After a read of so many bytes the shard asks for the spread again, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
+/// How often a turn writes the log before it sends its replies: for itself, and for the shards that came meanwhile.
+const WRITES_PER_TURN: usize = 2;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
 
@@ -182,7 +184,7 @@ impl Driver {
             && shard.move_sessions(|slot| host.borrow_mut().move_connection(slot));
         shard.note_read();
         shard.replicate();
-        self.write_log(shard, host, |_| true);
+        let writes_left = self.write_log(shard, host, |_| true);
         while let Some((number, address)) = shard.poll_connect() {
             host.borrow_mut().connect(number, &address);
         }
@@ -191,6 +193,7 @@ impl Driver {
         send_replies(shard, host);
         shard.end_turn();
         self.has_work_left = messages_left
+            || writes_left
             || blocked
             || moves_left
             || !self.unread.is_empty()
@@ -239,25 +242,32 @@ impl Driver {
     }
 
     /// Starts what is to be done with files. Other shards are woken first: they run their parts meanwhile. Handles the
-    /// pending events that `is_due` picks.
+    /// pending events that `is_due` picks. Returns whether more may have to be started.
+    ///
+    /// Nobody else can write the log until the end of a write is handled. So none is left for the next turn, which may be long.
     fn write_log<H: Host>(
         &mut self,
         shard: &mut Shard,
         host: &RefCell<H>,
         is_due: fn(&Event) -> bool,
-    ) {
-        send_messages(shard, host);
-        self.start_operations(shard, host);
-        host.borrow_mut().poll_ended(&mut self.events);
-        let has_ended = !self.events.is_empty();
-        self.queue_events();
-        while let Some(event) = self.next_event(is_due) {
-            self.handle(shard, host, event);
-        }
-        if has_ended {
+    ) -> bool {
+        for round in 0..WRITES_PER_TURN {
+            send_messages(shard, host);
+            if !self.start_operations(shard, host) && round > 0 {
+                return false;
+            }
+            host.borrow_mut().poll_ended(&mut self.events);
+            let has_ended = !self.events.is_empty();
+            self.queue_events();
+            while let Some(event) = self.next_event(is_due) {
+                self.handle(shard, host, event);
+            }
+            if !has_ended {
+                return false;
+            }
             shard.replicate();
-            self.start_operations(shard, host);
         }
+        true
     }
 
     #[inline]
@@ -279,11 +289,15 @@ impl Driver {
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
     }
 
-    fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
+    /// Returns whether there were any.
+    fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) -> bool {
+        let mut has_started = false;
         while let Some(operation) = shard.poll_disk() {
             self.operations += usize::from(ends_here(operation.task));
             start_operation(shard, host, operation);
+            has_started = true;
         }
+        has_started
     }
 
     /// No operation of the old shards may reach the directory once it is opened again.
