@@ -45,7 +45,7 @@ pub(crate) struct Log {
     is_sick: bool,
     /// Its entries are replicated.
     pub(super) is_streamed: bool,
-    /// A replica is connected or waited for, so shard 0 is woken for every frame.
+    /// A replica is to get the next entry at once, so shard 0 is woken for every frame.
     pub(super) has_readers: bool,
     /// The offset of the last entry in the stream.
     pub(super) stream_offset: u64,

@@ -17,7 +17,7 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Numbers of these connections have this bit; those of a shard's streams do not. Questions have a higher one.
+/// Numbers of these connections have this bit; those of replication do not. Questions have a higher one.
 const ELECTION: u64 = 1 << 62;
 /// Whether a connection that was asked for with this number is one of the election.
 pub fn is_of_election(number: u64) -> bool {

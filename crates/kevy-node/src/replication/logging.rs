@@ -92,16 +92,21 @@ impl Replication {
     }
 
     /// Lets machines know what has become durable.
-    pub(super) fn note_durable_offsets(&mut self, log: &Log) {
+    pub(super) fn note_durable_offsets(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         self.has_marked = false;
-
+        let (log, now) = (&mut *cx.log, cx.env.now().monotonic);
         let news = self.marks.settle(log.stable());
+        let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
+        let is_paced =
+            self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
+        // Replicas get nothing that a restart could take from the primary.
+        let safe = (self.marks.offset_at(log.safe()), log.safe());
+        let sendable = self.pacing.release(safe, !is_paced, now);
+        log.set_has_readers(
+            awaits_replicas || (self.source.has_links() && self.pacing.deadline().is_none()),
+        );
         match &mut self.role {
-            Role::Primary => {
-                // Replicas get nothing that a restart could take from the primary.
-                let sendable = self.marks.offset_at(log.safe());
-                self.source.set_sendable(sendable);
-            }
+            Role::Primary => self.source.set_sendable(sendable),
             Role::Replica(_) if self.redis.is_some() => {}
             Role::Replica(following) => {
                 self.source.set_sendable(u64::MAX);

@@ -1,6 +1,6 @@
 //! The steps of replication that go through the shard's queue of messages, so that each is taken after all that came before it.
 //!
-//! Shard 0 sends them to itself, except for the lease, which goes to all shards. The hidden variants are not sent: they are kept for
+//! Shard 0 sends them to itself, except for the lease, which goes to all shards. The unused variants are kept for
 //! programs written against earlier releases.
 
 use super::change::Fence;
@@ -14,26 +14,22 @@ use kevy_replicate::{Contained, PartNotice, TransactionKey};
 
 /// What replication reports of a step.
 #[derive(Clone, Debug)]
-#[allow(
-    clippy::manual_non_exhaustive,
-    reason = "the hidden variants are retired ones"
-)]
 pub enum NodeMessage {
-    #[doc(hidden)]
+    /// Unused.
     Part(PartNotice),
-    #[doc(hidden)]
+    /// Unused.
     Void(TransactionKey),
-    #[doc(hidden)]
+    /// Unused.
     Forgotten,
-    #[doc(hidden)]
+    /// Unused.
     Full,
-    #[doc(hidden)]
+    /// Unused.
     Position(Position),
-    #[doc(hidden)]
+    /// Unused.
     Contained(Contained, Option<HistoryId>),
-    #[doc(hidden)]
+    /// Unused.
     Syncing,
-    #[doc(hidden)]
+    /// Unused.
     SyncEnded,
     /// It shows nothing.
     Hidden,
@@ -51,16 +47,12 @@ pub enum NodeMessage {
     Started(ShardPosition, bool),
     /// It has come further.
     Reached(ShardPosition),
-    #[doc(hidden)]
+    /// Unused.
     Prepared(TransactionId, bool),
 }
 
 /// A step that replication is to take.
 #[derive(Clone, Debug)]
-#[allow(
-    clippy::manual_non_exhaustive,
-    reason = "the hidden variants are retired ones"
-)]
 pub enum ShardMessage {
     /// Show nothing; answer.
     Hide,
@@ -70,7 +62,7 @@ pub enum ShardMessage {
     Settle,
     /// The state may be shown.
     Show,
-    #[doc(hidden)]
+    /// Unused.
     WhereAreYou,
     /// Refuse writes; answer when none is under way.
     Fence(Fence),
@@ -116,7 +108,7 @@ pub enum ShardMessage {
         /// Unused: always `None`.
         opening: Option<Commit>,
     },
-    #[doc(hidden)]
+    /// Unused.
     Prepare {
         /// The release.
         id: TransactionId,
@@ -125,9 +117,9 @@ pub enum ShardMessage {
         /// The last part.
         up_to: u64,
     },
-    #[doc(hidden)]
+    /// Unused.
     StartOver,
-    #[doc(hidden)]
+    /// Unused.
     LetGo {
         /// The release.
         id: TransactionId,

@@ -25,6 +25,7 @@ mod links;
 mod logging;
 mod messages;
 mod node;
+mod pacing;
 mod publications;
 mod redis;
 mod refusal;
@@ -111,6 +112,7 @@ pub(crate) struct Replication {
     needs_values: bool,
     /// What of the log is not known to be durable, as the stream counts it.
     marks: Marks,
+    pacing: pacing::Pacing,
     /// A snapshot on its way to replicas.
     full_sync: Option<Box<FullSync>>,
     /// A snapshot on its way from the primary.
@@ -240,6 +242,7 @@ impl Replication {
             has_had_replica: false,
             needs_values: false,
             marks: Marks::default(),
+            pacing: pacing::Pacing::default(),
             full_sync: None,
             install: None,
             aside: None,
@@ -350,8 +353,8 @@ impl Replication {
         }
     }
 
-    /// Hands the time and the progress of the log to the machines. Once a turn.
-    pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>) {
+    /// Hands the time and the progress of the log to the machines. Once a turn. `has_waits`: a client is in `WAIT`.
+    pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         let now = cx.env.now().monotonic;
         if self.source.deadline().is_some_and(|at| at <= now) {
             self.source.handle_timeout(now);
@@ -361,15 +364,12 @@ impl Replication {
         {
             sink.handle_timeout(now);
         }
-        self.note_durable_offsets(cx.log);
+        self.note_durable_offsets(cx, has_waits);
         let progress = StreamProgress {
             last: self.source.last_offset(),
             slowest: self.source.slowest_offset(now, REPLICA_SILENCE),
         };
         cx.stores.watermark().publish_stream(progress);
-        let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
-        cx.log
-            .set_has_readers(self.source.has_links() || awaits_replicas);
         self.tell_settled(cx);
         self.advance_node(cx);
     }
@@ -387,6 +387,7 @@ impl Replication {
             self.budget.is_behind.then_some(env.now().monotonic),
             self.full_sync_deadline(env),
             self.apply_at,
+            self.pacing.deadline(),
             self.change_deadline(),
             self.finder_deadline(),
             self.source.deadline(),

@@ -3,7 +3,6 @@
 use super::{Scripts, SharedLibraries};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::{ErrorReply, RequestBuffer, RespVersion};
-use parking_lot::MutexGuard;
 
 /// How many deleted libraries are remembered for members that are down.
 const MAX_DELETED: usize = 4096;
@@ -40,25 +39,14 @@ impl SharedLibraries {
 }
 
 impl Scripts {
-    /// Each shard has loaded the libraries from its own log, so they are not shared before the first change.
-    fn shared_libraries(&self) -> MutexGuard<'_, SharedLibraries> {
-        let mut shared = self.shared.libraries.lock();
-        if shared.version == 0 && shared.texts.is_empty() {
-            let loaded = self.libraries.iter();
-            let texts = loaded.map(|(name, library)| (name.to_owned(), library.code.clone()));
-            shared.texts = texts.collect();
-        }
-        shared
-    }
-
     pub(crate) fn has_library_changes(&self) -> bool {
-        let shared = self.shared_libraries();
+        let shared = self.shared.libraries.lock();
         !shared.texts.is_empty() || !shared.changed_at.is_empty()
     }
 
     /// The version of the libraries and the last change of each, unless that version is `known`.
     pub(crate) fn library_changes(&self, known: Option<u64>) -> Option<(u64, Vec<LibraryChange>)> {
-        let shared = self.shared_libraries();
+        let shared = self.shared.libraries.lock();
         let deleted = (shared.changed_at.keys()).filter(|of| !shared.texts.contains_key(*of));
         // Deletions first: another library may have taken over the names of their functions.
         let changes = deleted.chain(shared.texts.keys());
@@ -77,7 +65,7 @@ impl Scripts {
         theirs: &LibraryChange,
         logged: &mut Vec<RequestBuffer>,
     ) -> Result<bool, ErrorReply> {
-        let mut shared = self.shared_libraries();
+        let mut shared = self.shared.libraries.lock();
         let own = shared.last_change(&theirs.name);
         if theirs.at == 0 && own.at == 0 && own.code.is_some() {
             return Ok(own.code == theirs.code);

@@ -78,7 +78,8 @@ impl Shard {
 
     /// On shard 0, once a turn, when all input has been read.
     pub(super) fn drive_roles(&mut self) {
-        self.with_replication(Replication::handle_time);
+        let has_waits = !self.lifecycle.waits.is_empty();
+        self.with_replication(|replication, cx| replication.handle_time(cx, has_waits));
         self.take_sink_effects();
         self.follow_redis();
         self.go_on_installing();

@@ -1,0 +1,61 @@
+//! When a primary sends entries that no client waits for. Each send costs every replica a write to its log and an acknowledgement.
+
+use kevy_proto::pacing::Pacer;
+use kevy_proto::time::Instant;
+
+/// So much of the log is worth a send of its own.
+const SEND_BYTES: u64 = 256 * 1024;
+
+/// How far the stream may be sent.
+#[derive(Debug, Default)]
+pub(super) struct Pacing {
+    pacer: Pacer,
+    /// The last entry that was released, and the position of the log then.
+    released: (u64, u64),
+    /// Until when new entries are held back.
+    rests_until: Option<Instant>,
+}
+
+impl Pacing {
+    /// The log is safe up to `position`, which covers the entries up to `offset`. Returns the last entry that may be sent.
+    pub(super) fn release(
+        &mut self,
+        (offset, position): (u64, u64),
+        is_awaited: bool,
+        now: Instant,
+    ) -> u64 {
+        let is_due =
+            is_awaited || now >= self.pacer.ready_at() || position >= self.released.1 + SEND_BYTES;
+        // A failed sync takes the safe end of the log back.
+        if offset < self.released.0 || (offset > self.released.0 && is_due) {
+            self.released = (offset, position);
+            self.pacer.note_send(now);
+        }
+        self.rests_until = Some(self.pacer.ready_at()).filter(|at| *at > now && !is_awaited);
+        self.released.0
+    }
+
+    /// When [`Pacing::release`] has to be called again. Until then no other shard needs to report new entries.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.rests_until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_proto::pacing::SEND_INTERVAL;
+
+    #[test]
+    fn entries_wait_for_the_interval_unless_they_are_awaited_or_large() {
+        let (mut pacing, now) = (Pacing::default(), Instant::default());
+        let sent = (1..=20).map(|offset| pacing.release((offset, offset), false, now));
+        assert_eq!(sent.max(), Some(8));
+        assert_eq!(pacing.deadline(), Some(now + SEND_INTERVAL));
+        assert_eq!(pacing.release((21, 21), true, now), 21);
+        assert_eq!(pacing.release((22, 22), false, now), 21);
+        assert_eq!(pacing.release((23, 21 + SEND_BYTES), false, now), 23);
+        assert_eq!(pacing.release((22, 22), false, now), 22);
+        assert_eq!(pacing.release((24, 24), false, now + SEND_INTERVAL), 24);
+    }
+}
