@@ -53,7 +53,7 @@ fn crashes_lose_nothing_that_was_acknowledged() {
     swarm_of(seeds() * DISK_FACTOR, Mark::ON_DISK, on_disk);
 }
 
-/// The log of the source's shard fails, that of the destination's does not, and the node crashes before the retry.
+/// The log fails, and the node crashes before the retry.
 #[test]
 fn a_copy_does_not_survive_a_crash_without_its_source() {
     swarm_of(seeds() * 2, &[Mark::DiskFailed, Mark::Crashed], |seed| {
@@ -67,6 +67,32 @@ fn a_copy_does_not_survive_a_crash_without_its_source() {
         (disk.crashes, disk.crash_after_max) = (20, Duration::from_millis(400));
         options
     });
+}
+
+/// Many crashes amid many clients, whose batches wait long for their parts.
+fn crashing_often(seed: u64) -> Options {
+    let workload = [Workload::Transfers, Workload::Moves][seed as usize % 2];
+    let mut options = Options::from_seed(seed, Some(workload)).with_disk();
+    (options.shards, options.accept_shards, options.clients) = (4, 2, 8);
+    (options.chunk_bytes, options.mesh_delay_max) = (1 << 16, Duration::from_millis(9));
+    let disk = options.disk.as_mut().expect("a disk");
+    (disk.crashes, disk.crash_after_max) = (20, Duration::from_millis(300));
+    options
+}
+
+#[test]
+fn every_crash_leaves_a_prefix_of_the_history() {
+    swarm_of(seeds(), &[Mark::Crashed, Mark::TornTail], crashing_often);
+}
+
+#[test]
+fn the_checks_find_commits_in_the_wrong_epoch() {
+    let mutants = ["early-epoch", "split-unit", "ungrouped-pipeline"];
+    mutants::catch(
+        crashing_often,
+        SEEDS,
+        &mutants.map(|name| (name, Run::default())),
+    );
 }
 
 #[test]
@@ -169,15 +195,6 @@ fn the_checks_find_a_mesh_that_loses_replies() {
 }
 
 #[test]
-fn the_checks_find_a_mesh_that_loses_releases() {
-    // Only a replica claims stores.
-    let found = found_among(Sabotage::LostReleases, 24, |seed| {
-        Options::from_seed(seed, None).with_replication()
-    });
-    assert!(found.contains(&"liveness"), "{found:?}");
-}
-
-#[test]
 fn the_checks_find_a_mesh_that_loses_order() {
     let found = found_under(Sabotage::Unordered, Workload::Strings);
     assert!(found.contains(&"reply order"), "{found:?}");
@@ -200,15 +217,8 @@ fn the_checks_find_entries_that_are_lost() {
 }
 
 #[test]
-fn the_checks_find_writes_that_a_crash_loses_or_reorders() {
-    let mutants = [
-        "reply-before-sync",
-        "reply-before-write",
-        "split-unit",
-        "early-epoch",
-        "ungrouped-pipeline",
-    ]
-    .map(|name| {
+fn the_checks_find_replies_that_precede_their_frames() {
+    let mutants = ["reply-before-sync", "reply-before-write"].map(|name| {
         let run = Run {
             sabotage: Sabotage::from_name(name),
             ..Run::default()

@@ -3,14 +3,17 @@
 use crate::base::Mutation;
 use crate::shard::Shard;
 use kevy_log::epochs::Records;
+use kevy_proto::time::Instant;
+use std::time::Duration;
+
+/// How long a mutant keeps an epoch: as long as a thread may be off its core.
+const PIN_TIME: Duration = Duration::from_millis(10);
 
 /// What a mutant keeps between turns.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Mutants {
-    /// An epoch that stays pinned until the end of the next turn.
-    pinned: Option<u64>,
-    /// It was pinned in this turn.
-    is_new: bool,
+    /// An epoch that stays pinned, and until when.
+    pinned: Option<(u64, Instant)>,
     /// One store's share of the primary's last entries.
     pub(in crate::exec) withheld: Records,
 }
@@ -20,8 +23,8 @@ impl Shard {
     #[inline]
     pub(super) fn commit_as_mutant(&mut self) -> bool {
         if self.env.is_mutant(Mutation::EarlyEpoch) {
-            // The shard keeps this epoch for the units of its next turn, which have not taken their latches yet.
-            let epoch = self.pin_for_a_turn();
+            // The shard keeps this epoch for its next units, which have not taken their latches yet.
+            let epoch = self.pin_for_a_while();
             self.commit_held(epoch);
             return true;
         }
@@ -34,26 +37,27 @@ impl Shard {
             if let Some(mut log) = self.durability.log() {
                 log.collect(&self.env, &self.stores);
             }
-            let epoch = self.pin_for_a_turn();
+            let epoch = self.pin_for_a_while();
             self.commit_held(epoch);
             return true;
         }
         false
     }
 
-    fn pin_for_a_turn(&mut self) -> u64 {
-        let mutants = &mut self.exec.mutants;
-        mutants.is_new |= mutants.pinned.is_none();
-        *mutants
-            .pinned
-            .get_or_insert_with(|| self.stores.lanes().pin(1))
+    fn pin_for_a_while(&mut self) -> u64 {
+        let pin = || {
+            (
+                self.stores.lanes().pin(1),
+                self.env.now().monotonic + PIN_TIME,
+            )
+        };
+        self.exec.mutants.pinned.get_or_insert_with(pin).0
     }
 
-    /// Releases the epoch that a mutant has pinned in an earlier turn.
+    /// Releases the epoch that a mutant has kept for long enough.
     pub(crate) fn end_turn_as_mutant(&mut self) {
-        if !std::mem::take(&mut self.exec.mutants.is_new)
-            && let Some(epoch) = self.exec.mutants.pinned.take()
-        {
+        let now = self.env.now().monotonic;
+        if let Some((epoch, _)) = self.exec.mutants.pinned.take_if(|(_, until)| *until <= now) {
             self.stores.unpin(epoch);
         }
     }
