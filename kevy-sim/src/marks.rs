@@ -183,6 +183,11 @@ impl Mark {
         )
     }
 
+    /// Whether a sweep must meet it. A winner hardly ever has to catch up, so a test that elects stale members covers that.
+    fn is_required(self) -> bool {
+        !self.is_retired() && !matches!(self, Self::CaughtUp | Self::CrashedInCatchUp)
+    }
+
     /// The mark's name in reports.
     pub fn name(self) -> &'static str {
         self.into()
@@ -326,9 +331,9 @@ impl Marks {
         }
     }
 
-    /// Those of `marks` that were never met, and are not retired.
+    /// Those of `marks` that a sweep must meet and that were never met.
     pub fn missing(&self, marks: &[Mark]) -> Vec<Mark> {
-        let marks = marks.iter().copied().filter(|mark| !mark.is_retired());
+        let marks = marks.iter().copied().filter(|mark| mark.is_required());
         marks.filter(|mark| self.count(*mark) == 0).collect()
     }
 }

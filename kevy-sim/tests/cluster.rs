@@ -4,9 +4,9 @@
 
 use crate::mutants;
 use crate::seeds;
-use kevy_sim::cluster::MUTATIONS;
-use kevy_sim::marks::Mark;
-use kevy_sim::simulation::Run;
+use kevy_sim::cluster::{Aim, MUTATIONS, mutation_named};
+use kevy_sim::marks::{Mark, Marks};
+use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::turmoil_host::Sabotage;
 
@@ -20,6 +20,32 @@ fn cluster(seed: u64) -> Options {
 #[test]
 fn one_primary_at_a_time_and_nothing_that_was_acknowledged_is_lost() {
     seeds::hold(cluster, SEEDS, Mark::ELECTED);
+}
+
+/// Only a partially synced voter can be ahead of its candidate, which is too rare for a sweep. So the stalest member wins here.
+#[test]
+fn a_winner_that_is_behind_its_voters_catches_up_and_loses_nothing() {
+    let run = Run {
+        mutation: mutation_named("vote-for-behind").expect("a mutant"),
+        deaf: true,
+        ..Run::default()
+    };
+    let scatters = |options: &Options| {
+        options
+            .cluster
+            .is_some_and(|of| matches!(of.aim, Aim::Scattered | Aim::MidCatchUp))
+    };
+    let met = Marks::default();
+    for options in (0..SEEDS / 2).map(cluster).filter(scatters) {
+        let report = simulate(options.clone(), &run);
+        assert!(
+            report.violation.is_none(),
+            "{options}: {:?}",
+            report.violation
+        );
+        met.add(&report.marks);
+    }
+    assert!(met.count(Mark::CaughtUp) > 0 && met.count(Mark::CrashedInCatchUp) > 0);
 }
 
 #[test]

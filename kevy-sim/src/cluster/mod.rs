@@ -120,7 +120,10 @@ impl Scene for Play {
             observer: Observer::new(members, &shared.context.marks),
             words: overheard.map(|options| {
                 let drifts = &options.drifts_ppm[..members];
-                RefCell::new(Words::new(options.timing(), options.tick, drifts))
+                let mut words = Words::new(options.timing(), options.tick, drifts);
+                words.expects_stale_votes =
+                    run.mutation.is(kevy_elect::Mutation::OpenBeforeCatchUp);
+                RefCell::new(words)
             }),
             facts: History::default(),
             bystanders: RefCell::default(),

@@ -70,6 +70,8 @@ pub(super) struct Words {
     voted_at: BTreeMap<(u64, usize), BTreeMap<usize, Positions>>,
     /// The newest epoch of which somebody said that it was given up.
     given_up: u64,
+    /// The mutant for `caught_up` needs a winner that is behind, and must not be caught for that alone.
+    pub(super) expects_stale_votes: bool,
 }
 
 type Verdict = Result<(), Violation>;
@@ -87,6 +89,7 @@ impl Words {
             supporters: BTreeMap::new(),
             voted_at: BTreeMap::new(),
             given_up: 0,
+            expects_stale_votes: false,
         }
     }
 
@@ -316,7 +319,7 @@ impl Words {
         let theirs = self.tellers[word.to].offered.get(&epoch);
         // A vote may be repeated when the voter follows the elected one already.
         let follows = own.shards().iter().any(|shard| shard.epoch.0 >= epoch);
-        if follows {
+        if follows || self.expects_stale_votes {
             return Ok(());
         }
         if theirs.is_some_and(|theirs| *theirs < own.rank()) {

@@ -64,7 +64,13 @@ impl Election {
         let rank = self.peers[index]
             .rank()
             .filter(|_| self.quorum.is_voter(index));
-        rank.is_some_and(|rank| rank > own || (rank == own && smaller))
+        rank.is_some_and(|rank| {
+            if rank == own {
+                smaller
+            } else {
+                (rank > own) != self.prefers_stale()
+            }
+        })
     }
 
     /// Asks for votes, in a new epoch. The own vote is the first.
@@ -216,7 +222,13 @@ impl Election {
             Some(before) => !candidate.covers(before),
             None => candidate.rank() < self.positions.rank(),
         };
-        is_behind && !self.mutated(Mutation::VoteForBehind)
+        is_behind && !self.mutated(Mutation::VoteForBehind) && !self.prefers_stale()
+    }
+
+    /// With one position the furthest member stands first and lacks nothing, so these mutants also let the stalest one win.
+    fn prefers_stale(&self) -> bool {
+        (self.mutated(Mutation::VoteForBehind) || self.mutated(Mutation::OpenBeforeCatchUp))
+            && self.positions.shards().len() == 1
     }
 
     /// Whether a shard's state is of what the primary of `epoch` wrote.
