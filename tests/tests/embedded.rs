@@ -23,6 +23,19 @@ fn digest_of(connection: &mut Connection) -> String {
     connection.run("DEBUG DIGEST").text()
 }
 
+/// Runs commands that a server logs in place of their large results. Their keys lie on several shards.
+fn derive_values(connection: &mut Connection) {
+    let fill = "for i = 1, 500 do redis.call('ZADD', '{a}z', i, i) end";
+    connection.ask(&["EVAL", fill, "0"]);
+    for line in [
+        "COPY {a}z {b}z",
+        "ZUNIONSTORE {c}z 2 {a}z {b}z",
+        "RENAME {b}z {d}z",
+    ] {
+        contents::run(connection, line);
+    }
+}
+
 #[test]
 fn a_directory_is_opened_by_server_and_store_in_turn() {
     for threads in [1, 3] {
@@ -31,11 +44,11 @@ fn a_directory_is_opened_by_server_and_store_in_turn() {
         contents::fill(&mut connection, "server:", 200);
         contents::run(&mut connection, "MSET a 1 b 2 c 3 d 4 e 5");
         contents::run(&mut connection, "RENAME a renamed");
+        derive_values(&mut connection);
         let before = digest_of(&mut connection);
         let (_, directory) = server.stop(Signal::TERM);
 
-        let store = Store::open(Config::default().with_persist(&directory)).unwrap();
-        assert_eq!(store.info().shards, usize::from(threads));
+        let store = Store::open(Config::default().with_persist(&directory).with_shards(4)).unwrap();
         assert_eq!(digest(&store), before);
         store
             .mset(&[(b"b", b"x"), (b"c", b"x"), (b"f", b"x")])
@@ -75,7 +88,6 @@ fn directory_with_library() -> TempDir {
 
 #[test]
 fn libraries_of_functions_survive_a_store_and_its_snapshot() {
-    // As many shards as the server had, and others: then everything is placed anew.
     for shards in [2, 3] {
         let directory = directory_with_library();
         let config = Config::default()
@@ -174,11 +186,12 @@ fn a_store_follows_a_server_under_load_and_after_its_crash() {
         let writing = Load::start(&primary, 2);
         contents::fill(&mut primary.connect(), "load:", 200);
         contents::run(&mut primary.connect(), "MSET a 1 b 2 c 3 d 4 e 5");
+        derive_values(&mut primary.connect());
         writing.await_more(500);
         writing.end();
         await_same(&primary, &store);
         let info = store.info().replica.unwrap();
-        assert_eq!(info.streams, usize::from(threads));
+        assert_eq!(info.streams, 1);
         assert!(info.is_synced, "{info:?}");
         assert_eq!(info.last_error, None, "no entry was refused");
         assert_eq!(primary.count("connected_slaves"), 1);

@@ -1,4 +1,4 @@
-//! Servers that follow a store of this process (`[replication] single_source`), and one of another number of shards.
+//! Servers that follow a store of this process, and one of another number of shards.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kevy_embedded::{Config, Store};
 use kevy_tests::contents;
-use kevy_tests::process::{self, Signal};
+use kevy_tests::process::{self};
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 
@@ -132,7 +132,7 @@ fn a_server_follows_a_store_under_load_and_shows_transactions_whole() {
         let has_snapshots = server.log().contains("sends a snapshot");
         assert_eq!(has_snapshots, backlog == SHORT_BYTES, "{threads} threads");
         let info = store.info().writer.unwrap();
-        assert_eq!(info.replicas.len(), usize::from(threads), "{info:?}");
+        assert_eq!(info.replicas.len(), 1, "{info:?}");
         let offset = info.last_offset.to_string();
         server.await_info("slave_repl_offset", &offset);
         assert_eq!(server.info("master_port"), port.to_string());
@@ -150,7 +150,7 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     fill(&store, "second:", 50);
     server.start_again();
     await_equal(&store, &mut server);
-    server.await_log("Partial resync", 2);
+    server.await_log("Partial resync", 1);
     assert!(
         !server.log().contains("sends a snapshot"),
         "{}",
@@ -165,7 +165,7 @@ fn a_server_goes_on_where_it_was_and_keeps_what_it_has_when_the_store_ends() {
     let before = digest(&store);
     drop(store);
     // The end of the stream is seen at once, not after a time without heartbeats.
-    server.await_log("Lost the connection to the primary", 2);
+    server.await_log("Lost the connection to the primary", 1);
     server.await_log("Cannot connect to the primary, retrying: ", 1);
     server.await_info("master_link_status", "down");
     assert_eq!(server.connect().run("DEBUG DIGEST").text(), before);
@@ -193,16 +193,12 @@ fn a_server_follows_a_primary_of_one_shard_with_any_number_of_them() {
 }
 
 #[test]
-fn another_shard_count_is_adopted_unless_a_single_source_is_expected() {
-    let (_store, port) = writer(Config::default());
+fn any_primary_is_followed_whatever_single_source_says() {
+    let (store, port) = writer(Config::default());
+    fill(&store, "", 10);
     let mut without = Node::replica(2, port, "");
-    without.await_log("Ready to accept connections", 2);
-    without.await_info("master_link_status", "up");
+    await_equal(&store, &mut without);
     let primary = Node::primary(2, "");
-    let mut with = Node::replica(2, primary.port_base(), SINGLE);
-    with.await_log("shard count mismatch", 1);
-    let signals = [&mut without, &mut with];
-    signals
-        .into_iter()
-        .for_each(|node| node.signal(Signal::TERM));
+    contents::fill(&mut primary.connect(), "", 10);
+    await_same(&primary, &Node::replica(3, primary.port_base(), SINGLE));
 }

@@ -114,9 +114,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Over how many locks the keys are placed, 1 to 4096. If not said: eight for each core for a store in memory; as many
-    /// as the directory has for one with files, and one for each core if it is new. Naming another number than a directory
-    /// has places its keys anew, once, at opening; the old files stay beside it.
+    /// Over how many locks the keys are placed, 1 to 4096. If not said: eight for each core for a store in memory, and
+    /// one for each core for a store with files. The files do not depend on it.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -360,7 +359,7 @@ impl Config {
     /// Lets others follow the store: it listens at `address` (`host:port`; port 0 for any, which
     /// [`Store::embed_writer_addr`](crate::Store::embed_writer_addr) tells) and streams whatever is written here, all shards in one stream, to
     /// `kevy_replicate::ReplicaClient`, to other stores ([`Config::with_replica_upstream`]) and to servers with
-    /// `[replication] role = "replica"`, `upstream = "host:port"` and `single_source = true`.
+    /// `[replication] role = "replica"` and `upstream = "host:port"`.
     ///
     /// Whoever connects can read everything: there are neither passwords nor encryption. A loopback address keeps it within
     /// the machine.
@@ -422,7 +421,7 @@ impl Config {
         Ok(())
     }
 
-    /// How many shards to begin with if no directory says otherwise.
+    /// How many shards the store has.
     pub(crate) fn shard_count(&self) -> KevyResult<u16> {
         if let Some(shards) = self.shards {
             let in_range = (1..=usize::from(Partition::MOST)).contains(&shards);

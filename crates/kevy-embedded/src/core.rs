@@ -91,11 +91,7 @@ impl Core {
             .map(std::path::absolute)
             .transpose()?;
         let lock = directory.as_deref().map(lock_directory).transpose()?;
-        let known = directory.as_deref().and_then(log::shards_of);
-        let count = match known.filter(|_| config.shards.is_none()) {
-            Some(count) => count,
-            None => config.shard_count()?,
-        };
+        let count = config.shard_count()?;
         let wants_effects = lock.is_some() || config.embed_writer.is_some() || of_member.is_some();
         let mut shards = Shard::all(&config, count, mode, wants_effects);
         let open = |(path, lock)| log::open(&config, path, clock, lock, &mut shards);
@@ -192,12 +188,11 @@ impl Core {
         let reach = Reach::of(command, args, self.map);
         let (mut held, mut writes) = (self.hold(&reach)?, Writes::default());
         self.check_scopes(command, args, &mut writes)?;
-        let access = if command.is_write() {
-            Access::Write
+        let seen = if command.is_write() {
+            Gate::default()
         } else {
-            Access::Read(command, args)
+            self.admit(&mut held, Access::Read(command, args))
         };
-        let seen = self.admit(&mut held, access)?;
         let ran = held
             .make_room(command)
             .and_then(|()| held.run(command, args, &reach));
@@ -214,9 +209,9 @@ impl Core {
 
     /// As [`Log::admit`], under `Always`.
     #[inline]
-    pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> KevyResult<Gate> {
+    pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> Gate {
         let log = self.log.as_ref().filter(|log| log.is_always);
-        log.map_or_else(|| Ok(Gate::default()), |log| log.admit(held, access))
+        log.map_or_else(Gate::default, |log| log.admit(held, access))
     }
 
     /// Locks what `reach` needs.
@@ -241,20 +236,20 @@ impl Core {
     pub(crate) fn settle(&self, mut held: Held<'_>) -> KevyResult<()> {
         let has_changed = held.has_changed();
         let gate = self.settle_within(&mut held);
-        let isolated = gate.is_isolated.then(|| self.wait(&gate));
         drop(held);
         if has_changed {
             self.waiters.wake();
         }
-        isolated.unwrap_or_else(|| self.wait(&gate))
+        self.wait(&gate)
     }
 
     /// What was done so far under the locks counts, and more is to come. Gives what a reply has to wait for.
     pub(crate) fn settle_within(&self, held: &mut Held<'_>) -> Gate {
-        let log = self.log.as_ref();
-        let gate = log.map_or_else(Gate::default, |log| log.append(held));
-        if let Some(writer) = &self.writer {
-            writer.append(held, &gate);
+        let mut gate = Gate::default();
+        match (&self.log, self.writer.as_deref()) {
+            (Some(log), writer) => gate = log.append(held, writer),
+            (None, Some(writer)) if held.effect_bytes() > 0 => writer.append(held.entry()),
+            (None, _) => {}
         }
         if let Some(member) = &self.member {
             member.record(held);
@@ -377,9 +372,6 @@ impl Core {
             let Ok(mut held) = Held::lock(self, index, std::iter::empty()) else {
                 continue;
             };
-            if self.admit(&mut held, Access::Write).is_err() {
-                continue;
-            }
             let now = held.now;
             for (_, shard) in held.shards() {
                 let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);

@@ -7,8 +7,11 @@ use crate::core::Core;
 use crate::reach::Reach;
 use crate::shard::{Ran, Shard};
 use crate::{KevyError, KevyResult};
-use kevy_engine::Command;
+use bytes::{Bytes, BytesMut};
+use kevy_engine::{Command, Effects};
+use kevy_log::epochs::Records;
 use kevy_proto::command::Flags;
+use kevy_proto::log::{Requests, key_of_effect, push_encoded_effects};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
 use std::sync::MutexGuard;
@@ -39,7 +42,12 @@ impl<'a> Held<'a> {
         first: usize,
         others: impl Iterator<Item = usize>,
     ) -> KevyResult<Self> {
-        let lock = |index| (index, core.lock_shard(index));
+        let lock = |index| {
+            if let Some(log) = &core.log {
+                log.turnstile.pass(index);
+            }
+            (index, core.lock_shard(index))
+        };
         let first = lock(first);
         let others: Vec<Guard<'a>> = others.map(lock).collect();
         let is_broken = first.1.is_broken || others.iter().any(|(_, shard)| shard.is_broken);
@@ -65,9 +73,70 @@ impl<'a> Held<'a> {
         Ok(held)
     }
 
+    fn effects(&self) -> impl Iterator<Item = &Effects> {
+        let all = std::iter::once(&self.first).chain(&self.others);
+        all.map(|(_, shard)| &shard.effects)
+    }
+
     fn changes(&self) -> u64 {
-        let others = self.others.iter().map(|(_, shard)| shard.effects.changes());
-        self.first.1.effects.changes() + others.sum::<u64>()
+        self.effects().map(Effects::changes).sum()
+    }
+
+    /// The length of the effects that are not settled.
+    pub(crate) fn effect_bytes(&self) -> usize {
+        self.effects()
+            .map(|effects| effects.encoded().bytes().len())
+            .sum()
+    }
+
+    /// At least the length of their entry.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        /// The kind of an entry, and the longest count.
+        const HEAD_BYTES: usize = 11;
+        HEAD_BYTES + self.effect_bytes()
+    }
+
+    /// Hands out the effects of all shards, in an order in which a single thread could have made them.
+    fn for_each_effect(&self, mut take: impl FnMut(Requests<'_>)) {
+        if self.others.is_empty() {
+            return take(self.first.1.effects.encoded());
+        }
+        // Each shard has a copy of a flush or a swap. It ends the call, because transactions refuse such commands.
+        let mut keyless = None;
+        for effects in self.effects() {
+            effects
+                .encoded()
+                .walk(|effect, encoded| match key_of_effect(effect) {
+                    Some(_) => take(Requests::encoded(1, encoded)),
+                    None => _ = keyless.get_or_insert_with(|| encoded.to_vec()),
+                });
+        }
+        if let Some(encoded) = keyless {
+            take(Requests::encoded(1, &encoded));
+        }
+    }
+
+    /// Gathers the effects in the buffer of the first shard. Returns its number and that buffer.
+    pub(crate) fn stage(&mut self) -> (usize, &mut Records) {
+        let mut staged = std::mem::take(&mut self.first.1.staged);
+        self.for_each_effect(|effects| staged.extend(effects));
+        self.first.1.staged = staged;
+        (self.first.0, &mut self.first.1.staged)
+    }
+
+    /// Appends the effects as one entry.
+    pub(crate) fn push_entry(&self, out: &mut BytesMut) {
+        let mut count = 0;
+        self.for_each_effect(|effects| count += effects.len());
+        push_encoded_effects(out, &Requests::encoded(count, &[]));
+        self.for_each_effect(|effects| out.extend_from_slice(effects.bytes()));
+    }
+
+    /// The effects as one entry.
+    pub(crate) fn entry(&self) -> Bytes {
+        let mut entry = BytesMut::with_capacity(self.entry_bytes());
+        self.push_entry(&mut entry);
+        entry.freeze()
     }
 
     /// Whether anything was changed since the locks were taken.

@@ -7,6 +7,7 @@ use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Partition};
 use kevy_engine::{Command, Context, Effects, Keyspace, Wait, executor};
+use kevy_log::epochs::Records;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,6 +21,8 @@ pub(crate) struct Shard {
     pub(crate) keyspace: Keyspace,
     /// What was done and is not settled.
     pub(crate) effects: Effects,
+    /// The buffer in which a call's effects go to this shard's lane.
+    pub(crate) staged: Records,
     /// What was logged under `Always` and may not be durable.
     pub(crate) pending: Vec<Pending>,
     /// A panic has left the keys in doubt.
@@ -34,7 +37,7 @@ pub(crate) enum Walk {
     /// Nobody.
     #[default]
     None,
-    /// The shard's log.
+    /// The log's thread.
     File,
     /// The thread that serves replicas.
     Replicas,
@@ -77,10 +80,18 @@ impl Shard {
             } else {
                 Effects::off()
             },
+            staged: Records::default(),
             pending: Vec::new(),
             is_broken: false,
             walk: Walk::None,
         }
+    }
+
+    /// An empty keyspace into which the keys that will replace this shard's are loaded.
+    pub(crate) fn replacement(&self) -> Keyspace {
+        let mut keyspace = self.keyspace.empty_twin();
+        keyspace.set_expiry_mode(ExpiryMode::Ignore);
+        keyspace
     }
 
     /// Runs a command on the shard's own keys.

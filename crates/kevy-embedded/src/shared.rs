@@ -17,7 +17,7 @@ pub(crate) struct Shared {
 
 #[derive(Debug, Default)]
 struct Threads {
-    /// Those of the logs, which end last.
+    /// That of the log, which ends last.
     workers: Mutex<Vec<JoinHandle<()>>>,
     others: Mutex<Vec<JoinHandle<()>>>,
     /// Those that serve replicas and followers, which end when nobody writes any more.
@@ -39,7 +39,7 @@ impl Shared {
     /// # Errors
     /// If the system has none to give.
     pub(crate) fn start(&self) -> KevyResult<()> {
-        self.start_workers()?;
+        self.start_worker()?;
         self.start_writer()?;
         let core = &self.core;
         if let Some(member) = &core.member {
@@ -57,13 +57,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Those of the logs: before them nothing becomes durable.
-    pub(crate) fn start_workers(&self) -> KevyResult<()> {
-        let Some(log) = &self.core.log else {
-            return Ok(());
-        };
-        for index in 0..self.core.shards.len() {
-            let worker = log::start_worker(Arc::clone(&self.core), Arc::clone(log), index)?;
+    /// That of the log: before it nothing becomes durable.
+    pub(crate) fn start_worker(&self) -> KevyResult<()> {
+        if let Some(log) = &self.core.log {
+            let worker = log::start_worker(Arc::clone(&self.core), Arc::clone(log))?;
             lock(&self.threads.workers).push(worker);
         }
         Ok(())
@@ -88,7 +85,7 @@ impl Shared {
         if let Some(replica) = &self.core.replica {
             replica.stop();
         }
-        // Nothing is written any more when the logs end: who holds a shard now is waited for.
+        // Nothing is written any more when the log ends: who holds a shard now is waited for.
         join(&self.threads.others);
         for index in 0..self.core.shards.len() {
             drop(self.core.lock_shard(index));

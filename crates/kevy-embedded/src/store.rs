@@ -146,7 +146,7 @@ impl Store {
         core.check_use(false)?;
         let owner = core.map.owner_of_key(key).index();
         let mut held = Held::lock(core, owner, std::iter::empty())?;
-        let seen = core.admit(&mut held, Access::ReadKey(key))?;
+        let seen = core.admit(&mut held, Access::ReadKey(key));
         let now = held.now;
         let shard = held.shard(owner)?;
         let found = shard.keyspace.string(key, now, &mut shard.effects);
@@ -353,7 +353,7 @@ impl Store {
         self.core().log.as_ref().map_or(Ok(()), |log| log.sync())
     }
 
-    /// Writes a snapshot of each shard, which takes the place of its log, and waits for them. Others read and write meanwhile.
+    /// Writes a snapshot, which takes the place of the log, and waits for it. Others read and write meanwhile.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};

@@ -4,7 +4,7 @@ use crate::FromReply;
 use crate::call::Call;
 use crate::core::{Core, TransactionMark, decoded};
 use crate::held::Held;
-use crate::log::{Access, Gate};
+use crate::log::Gate;
 use crate::member::Writes;
 use crate::reach::Reach;
 use crate::{KevyError, KevyResult};
@@ -53,7 +53,6 @@ impl<'s> Transaction<'s> {
     pub(crate) fn begin(core: &'s Core, reach: &Reach) -> KevyResult<Self> {
         core.check_use(false)?;
         let mut held = core.hold(reach)?;
-        core.admit(&mut held, Access::Write)?;
         let now = held.now;
         for (_, shard) in held.shards() {
             let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);

@@ -57,8 +57,8 @@ fn write_and_panic(store: &Store, number: usize) {
 /// Every thread ends by a panic; the last handle goes while one of them unwinds. Gives where replicas could connect.
 fn run(store: Store) -> SocketAddr {
     let address = store.embed_writer_addr().expect("a writer");
-    // Three logs, the writer and the reaper. A thread gives itself its name.
-    await_threads(5);
+    // The log, the writer and the reaper. A thread gives itself its name.
+    await_threads(3);
     let threads: Vec<_> = (0..THREADS)
         .map(|number| {
             let store = store.clone();

@@ -1,10 +1,16 @@
 //! A store with files: what it wrote is there again, whole or not at all, however it ended.
 
 use kevy_embedded::{AppendFsync, Config, KevyError, KevyResult, Reply, Store};
+use kevy_engine::keyspace::Expiry;
+use kevy_engine::{Effects, Keyspace};
+use kevy_log::fs::FileDisk;
+use kevy_log::{DirectoryWriter, at_once};
+use kevy_proto::time::Now;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -22,6 +28,15 @@ fn open(directory: &Path, shards: usize) -> Store {
 
 fn digest(store: &Store) -> Reply {
     store.command(&["DEBUG", "DIGEST"]).expect("it is there")
+}
+
+/// The sorted names of the files that end with `suffix`.
+fn files(directory: &Path, suffix: &str) -> Vec<String> {
+    let all = fs::read_dir(directory).expect("it exists").flatten();
+    let names = all.map(|file| file.file_name().to_string_lossy().into_owned());
+    let mut names: Vec<_> = names.filter(|name| name.ends_with(suffix)).collect();
+    names.sort();
+    names
 }
 
 /// Something of every type, over many keys.
@@ -76,9 +91,7 @@ fn everything_is_there_again() {
         fill(&s).unwrap();
         let before = digest(&s);
         drop(s);
-        // Without saying how many shards: as many as there are.
         let s = Store::open(Config::default().with_persist(&directory)).unwrap();
-        assert_eq!(s.info().shards, shards);
         assert_eq!(digest(&s), before, "{shards} shards, {fsync:?}");
         assert_eq!(s.open_report().keys, s.info().keys);
         assert!(s.ttl_ms(b"ttl").unwrap() > 900_000);
@@ -156,10 +169,15 @@ fn the_log_is_made_short_by_itself() {
 }
 
 #[test]
-fn another_number_of_shards_places_the_keys_anew() {
+fn the_shard_count_changes_without_a_rewrite() {
     let directory = directory();
     let s = open(directory.path(), 2);
     fill(&s).unwrap();
+    // These are enough for several loading threads, and the last is too long to be handed to one.
+    for (n, bytes) in [1000; 2000].into_iter().chain([300_000]).enumerate() {
+        s.rpush(format!("l{}", n % 50).as_bytes(), &[&vec![n as u8; bytes]])
+            .unwrap();
+    }
     let mut before = digest(&s);
     drop(s);
     for shards in [4, 1, 3] {
@@ -169,6 +187,70 @@ fn another_number_of_shards_places_the_keys_anew() {
             .unwrap();
         s.incr(b"counter").unwrap();
         before = digest(&s);
+    }
+    assert!(files(directory.path(), ".snapshot").is_empty());
+    let logs = files(directory.path(), ".log");
+    assert!(
+        logs.iter().all(|name| name.starts_with("1.shard-0.")),
+        "{logs:?}"
+    );
+}
+
+#[test]
+fn a_directory_with_a_log_for_each_shard_is_converted() {
+    let directory = directory();
+    let mut disk = FileDisk::new(directory.path());
+    let (mut writer, mut keys) = (DirectoryWriter::new(3, 1), Keyspace::new(1));
+    for key in (0..100_u32).map(u32::to_be_bytes) {
+        keys.set_string(
+            &key,
+            &key,
+            Expiry::Never,
+            Now::default(),
+            &mut Effects::off(),
+        );
+        at_once(writer.put(&mut disk, &keys.take(&key).unwrap())).unwrap();
+    }
+    at_once(writer.finish(&mut disk)).unwrap();
+    for shards in [3, 2] {
+        let s = open(directory.path(), shards);
+        for key in (0..100_u32).map(u32::to_be_bytes) {
+            assert_eq!(s.get(&key).unwrap(), Some(key.to_vec()));
+        }
+        let logs = files(directory.path(), ".log");
+        assert!(
+            logs.iter().all(|name| name.starts_with("2.shard-0.")),
+            "{logs:?}"
+        );
+    }
+}
+
+#[test]
+fn snapshots_end_while_threads_write_without_pause() {
+    for fsync in [AppendFsync::Always, AppendFsync::EverySecond] {
+        let directory = directory();
+        let config = Config::default().with_persist(&directory).with_shards(4);
+        let s = Store::open(config.with_appendfsync(fsync)).unwrap();
+        let is_over = AtomicBool::new(false);
+        thread::scope(|scope| {
+            for key in [b"a", b"b", b"c", b"d"] {
+                scope.spawn(|| {
+                    for round in (0..u64::MAX).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                        s.incr(key).unwrap();
+                        // A flush makes a snapshot begin again, so the flushes have to end.
+                        if round < 500 && round % 50 == 0 {
+                            s.flushall().unwrap();
+                        }
+                    }
+                });
+            }
+            let saved = (0..10).try_for_each(|_| s.save_snapshot());
+            is_over.store(true, Ordering::Relaxed);
+            saved.unwrap();
+        });
+        let before = digest(&s);
+        drop(s);
+        assert_eq!(digest(&open(directory.path(), 3)), before);
     }
 }
 
@@ -307,28 +389,27 @@ fn a_panic_does_not_keep_the_end_from_being_clean() {
 #[test]
 fn a_power_loss_keeps_no_write_without_the_earlier_ones() -> Result<(), Box<dyn std::error::Error>>
 {
-    let (running, image) = (directory(), directory());
-    let copy = |part: &str| -> std::io::Result<()> {
-        for file in fs::read_dir(&running)?
-            .flatten()
-            .filter(|file| file.file_name().to_string_lossy().contains(part))
-        {
-            fs::copy(file.path(), image.path().join(file.file_name()))?;
-        }
-        Ok(())
-    };
-    let store = open(running.path(), 2);
-    // Shard 0 has `b`, and shard 1 `a`. Only the log of shard 0 keeps its end.
-    store.set(b"a", b"1")?;
-    copy("")?;
-    store.set(b"b", b"1")?;
-    store.set(b"a", b"2")?;
-    store.set(b"b", b"2")?;
-    copy("shard-0")?;
-    for _ in 0..2 {
-        let recovered = open(image.path(), 2);
-        for key in [b"a", b"b"] {
-            assert_eq!(recovered.get(key)?.as_deref(), Some(&b"1"[..]));
+    let running = directory();
+    let config = Config::default().with_persist(&running).with_shards(2);
+    let store = Store::open(config.with_appendfsync(AppendFsync::Never))?;
+    let segment = files(running.path(), ".log").pop().expect("a segment");
+    let state = |store: &Store| store.mget(&[b"a", b"b"]);
+    // Shard 0 has `b`, and shard 1 `a`.
+    for write in ["SET a 1", "SET b 1", "MSET a 2 b 2", "SET b 3"] {
+        let before = state(&store)?;
+        store.command(&write.split(' ').collect::<Vec<_>>())?;
+        for (lost_bytes, expected) in [(1, before), (0, state(&store)?)] {
+            let image = directory();
+            for name in files(running.path(), "") {
+                let mut bytes = fs::read(running.path().join(&name))?;
+                if name == segment {
+                    bytes.truncate(bytes.len() - lost_bytes);
+                }
+                fs::write(image.path().join(name), bytes)?;
+            }
+            for _ in 0..2 {
+                assert_eq!(state(&open(image.path(), 2))?, expected, "{write}");
+            }
         }
     }
     Ok(())

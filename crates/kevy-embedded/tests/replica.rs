@@ -1,27 +1,24 @@
-//! A replica of a scripted primary whose streams arrive one at a time: no read sees part of a transaction.
+//! A replica of a scripted primary: no read sees part of a transaction.
 
 use bytes::BytesMut;
 use kevy_embedded::{Config, Store};
 use kevy_log::SnapshotFrames;
-use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::log::{self, SurveyedRun, TransactionPart};
+use kevy_proto::log;
 use kevy_proto::replication::{
     self, Answer, Epoch, Handshake, History, HistoryId, PeerRequest, SnapshotDigest, Terms,
 };
 use kevy_proto::resp::{Decoded, Decoder, RequestBuffer};
-use kevy_replicate::MAX_HELD_PARTS;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_mins(1);
-const BOTH: [ShardId; 2] = [ShardId(0), ShardId(1)];
 
-/// Of its two shards the first owns `b` and `c`, the second `a` and `d`.
 struct Primary {
-    listeners: [TcpListener; 2],
-    logs: [Vec<BytesMut>; 2],
-    transactions: u64,
+    listener: TcpListener,
+    log: Vec<BytesMut>,
+    /// So many bytes at the end of each answer are not sent.
+    lost_bytes: usize,
     shards: u16,
     history: HistoryId,
 }
@@ -31,30 +28,20 @@ fn requests(lines: &[&str]) -> Vec<RequestBuffer> {
     lines.iter().map(request).collect()
 }
 
-fn id(sequence: u64) -> TransactionId {
-    TransactionId {
-        coordinator: ShardId(0),
-        sequence,
-    }
-}
-
 impl Primary {
     fn start() -> (Self, Store) {
-        let (port, listeners) = loop {
-            let first = TcpListener::bind("127.0.0.1:0").expect("a free port");
-            let port = first.local_addr().expect("bound").port();
-            if let Ok(second) = TcpListener::bind(("127.0.0.1", port.saturating_add(1))) {
-                break (port, [first, second]);
-            }
-        };
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("bound").port();
+        // The first shard owns `b` and `c`, the second `a` and `d`.
         let config = Config::default()
+            .with_shards(2)
             .with_replica_upstream(&format!("127.0.0.1:{port}"))
             .with_replica_reconnect(Duration::from_millis(1), Duration::from_millis(5));
         let primary = Self {
-            listeners,
-            logs: Default::default(),
-            transactions: 0,
-            shards: 2,
+            listener,
+            log: Vec::new(),
+            lost_bytes: 0,
+            shards: 1,
             history: HistoryId(7),
         };
         (primary, Store::open(config).expect("an address"))
@@ -63,29 +50,19 @@ impl Primary {
     /// As `start`, once the replica has `a` and `b` at 1. It is not connected.
     fn synced() -> (Self, Store) {
         let (mut primary, store) = Self::start();
-        primary.commit([&["SET b 1"], &["SET a 1"]]);
+        primary.commit(&["SET b 1", "SET a 1"]);
         primary.serve_until(&store, "1 1 - -");
         (primary, store)
     }
 
-    fn commit(&mut self, parts: [&[&str]; 2]) {
-        let part = TransactionPart {
-            id: id(self.transactions),
-            settled_below: self.transactions,
-            participants: BOTH.to_vec(),
-            epoch: 1,
-            is_isolated: false,
-        };
-        self.transactions += 1;
-        for (entries, lines) in self.logs.iter_mut().zip(parts) {
-            let (mut entry, requests) = (BytesMut::new(), requests(lines));
-            log::push_part(&mut entry, &part, requests.iter().map(RequestBuffer::args));
-            entries.push(entry);
-        }
+    fn commit(&mut self, lines: &[&str]) {
+        let (mut entry, requests) = (BytesMut::new(), requests(lines));
+        log::push_effects(&mut entry, requests.iter().map(RequestBuffer::args));
+        self.log.push(entry);
     }
 
-    fn accept(&self, shard: usize) -> (TcpStream, Handshake) {
-        let (mut socket, _) = self.listeners[shard].accept().expect("the replica");
+    fn accept(&self) -> (TcpStream, Handshake) {
+        let (mut socket, _) = self.listener.accept().expect("the replica");
         socket.set_read_timeout(Some(LIMIT)).expect("a socket");
         let (mut input, mut decoder) = (Vec::new(), Decoder::default());
         while !matches!(decoder.decode(&input), Ok(Decoded::Request { .. })) {
@@ -109,32 +86,30 @@ impl Primary {
         }
     }
 
-    /// Accepts a stream's connection and sends what the replica lacks.
-    fn stream(&self, shard: usize) -> TcpStream {
-        let (mut socket, Handshake { from, .. }) = self.accept(shard);
+    /// Accepts a connection and sends what the replica lacks.
+    fn stream(&self) -> TcpStream {
+        let (mut socket, Handshake { from, .. }) = self.accept();
         let mut out = BytesMut::new();
         Answer::Continue(self.terms(from)).encode(&mut out);
-        for (offset, entry) in (1..).zip(&self.logs[shard]).skip(from as usize) {
+        for (offset, entry) in (1..).zip(&self.log).skip(from as usize) {
             replication::push_entry(&mut out, offset, Epoch(0), entry);
         }
-        replication::push_ping(&mut out, Epoch(0), self.transactions + 1);
-        socket.write_all(&out).expect("connected");
+        if self.lost_bytes == 0 {
+            replication::push_ping(&mut out, Epoch(0), self.log.len() as u64 + 1);
+        }
+        socket
+            .write_all(&out[..out.len() - self.lost_bytes])
+            .expect("connected");
         socket
     }
 
-    /// Accepts a stream's connection and sends a snapshot of the shard, whose keys `lines` set.
-    fn snapshot(&self, shard: usize, lines: &[&str]) -> TcpStream {
-        let (offset, last) = (self.transactions, self.transactions - 1);
-        let run = SurveyedRun {
-            settled_below: vec![(ShardId(0), last)],
-            open: vec![(id(last), BOTH.to_vec())],
-            ..SurveyedRun::default()
-        };
+    /// Accepts a connection and sends a snapshot, whose keys `lines` set.
+    fn snapshot(&self, lines: &[&str]) -> TcpStream {
+        let offset = self.log.len() as u64;
         let mut frames = SnapshotFrames::default();
-        log::push_snapshot_begin(frames.entries(), &[run]);
+        log::push_snapshot_begin(frames.entries(), &[]);
         let requests = requests(lines);
         log::push_effects(frames.entries(), requests.iter().map(RequestBuffer::args));
-        log::push_reached(frames.entries(), &[(BOTH[1 - shard], offset)]);
         log::push_snapshot_end(frames.entries(), lines.len() as u64);
         let chunk = frames.seal(0).concat();
         let mut digest = SnapshotDigest::new();
@@ -144,16 +119,18 @@ impl Primary {
         replication::push_snapshot_begin(&mut out, offset);
         replication::push_snapshot_chunk(&mut out, &chunk);
         replication::push_snapshot_end(&mut out, offset, &digest.totals());
-        let (mut socket, _) = self.accept(shard);
-        socket.write_all(&out).expect("connected");
+        let (mut socket, _) = self.accept();
+        socket
+            .write_all(&out[..out.len() - self.lost_bytes])
+            .expect("connected");
         socket
     }
 
     fn serve_until(&self, store: &Store, expected: &str) {
-        let sockets = [self.stream(0), self.stream(1)];
+        let socket = self.stream();
         await_values(store, expected);
         assert!(store.wait_for_sync(LIMIT));
-        sockets.into_iter().for_each(close);
+        close(socket);
     }
 }
 
@@ -181,83 +158,70 @@ fn await_values(store: &Store, expected: &str) {
 }
 
 #[test]
-fn a_part_waits_for_the_others_across_a_reconnect() {
+fn an_entry_that_is_cut_short_is_applied_whole_after_a_reconnect() {
     let (mut primary, store) = Primary::synced();
-    primary.commit([&["SET b 2"], &["SET a 2"]]);
-    for shard in [0, 1] {
-        close(primary.stream(shard));
+    primary.commit(&["APPEND b 2", "APPEND a 2"]);
+    primary.lost_bytes = 5;
+    close(primary.stream());
+    assert_eq!(values(&store), "1 1 - -");
+    assert_eq!(store.info().replica.unwrap().applied_offset, 1);
+    primary.lost_bytes = 0;
+    primary.serve_until(&store, "12 12 - -");
+}
+
+#[test]
+fn a_snapshot_replaces_all_shards_at_once_when_it_is_complete() {
+    let (mut primary, store) = Primary::synced();
+    (primary.history, primary.lost_bytes) = (HistoryId(8), 5);
+    close(primary.snapshot(&["SET c 2", "SET d 2"]));
+    assert_eq!(values(&store), "1 1 - -");
+    primary.lost_bytes = 0;
+    // The first has fewer keys than it says.
+    for unusable in [["SET c 2", "SET c 3"], ["SET c 2", "NEWER d 2"]] {
+        close(primary.snapshot(&unusable));
         assert_eq!(values(&store), "1 1 - -");
     }
-    primary.serve_until(&store, "2 2 - -");
-}
-
-#[test]
-fn a_snapshot_of_one_shard_waits_for_the_other_shard() {
-    let (mut primary, store) = Primary::synced();
-    primary.commit([&["DEL b", "SET c 2"], &["SET a 2"]]);
-    close(primary.snapshot(0, &["SET c 2"]));
-    assert_eq!(values(&store), "1 1 - -");
-    primary.commit([&["APPEND c 3"], &["APPEND a 3"]]);
-    close(primary.stream(0));
-    assert_eq!(values(&store), "1 1 - -");
-    primary.serve_until(&store, "23 - 23 -");
-}
-
-#[test]
-fn snapshots_of_another_history_replace_all_shards_at_once() {
-    let (mut primary, store) = Primary::synced();
-    primary.history = HistoryId(8);
-    close(primary.snapshot(1, &["SET d 2"]));
-    assert_eq!(values(&store), "1 1 - -");
-    close(primary.snapshot(0, &["SET c 2"]));
+    close(primary.snapshot(&["SET c 2", "SET d 2"]));
     assert_eq!(values(&store), "- - 2 2");
+    primary.commit(&["APPEND c 3"]);
+    primary.serve_until(&store, "- - 23 2");
 }
 
 #[test]
-fn more_parts_than_a_stream_holds_stay_invisible() {
-    let cases: [([&[&str]; 2], &str); 3] = [
-        ([&["APPEND b 2"], &["APPEND a 2"]], "12 12 x x"),
-        ([&["DEL b"], &["DEL a"]], "- - x x"),
-        ([&["FLUSHALL"], &["FLUSHALL"]], "- - x x"),
+fn effects_on_several_shards_are_applied_in_their_order() {
+    let cases: [(&[&str], &str); 4] = [
+        (&["APPEND a 2", "RENAME a c", "APPEND c 3"], "- 1 123 -"),
+        (&["DERIVE d COPY b d"], "1 1 - 1"),
+        (&["SET c 2", "FLUSHALL", "SET d 2"], "- - - 2"),
+        (&["@1 SET c 2", "FUNCTION FLUSH", "SWAPDB 0 1"], "- - 2 -"),
     ];
-    for (first, expected) in cases {
+    for (entry, expected) in cases {
         let (mut primary, store) = Primary::synced();
-        primary.commit(first);
-        for _ in 0..2 * MAX_HELD_PARTS {
-            primary.commit([&["SET c x"], &["SET d x"]]);
-        }
-        close(primary.stream(0));
-        assert_eq!(values(&store), "1 1 - -");
-        assert_eq!(store.info().replica.unwrap().applied_offset, 2);
+        primary.commit(entry);
         primary.serve_until(&store, expected);
     }
 }
 
 #[test]
-fn a_transaction_with_an_unknown_command_is_not_applied() {
+fn nothing_is_applied_from_a_transaction_with_an_unknown_command_on() {
     let (mut primary, store) = Primary::synced();
-    primary.commit([&["SET b 2"], &["NEWER a 2"]]);
-    let (first, mut second) = (primary.stream(0), primary.stream(1));
+    primary.commit(&["SET b 2", "NEWER a 2"]);
+    primary.commit(&["SET c 3"]);
     // The replica gives up this connection.
-    let _ = second.read_to_end(&mut Vec::new());
-    close(first);
+    let _ = primary.stream().read_to_end(&mut Vec::new());
     assert_eq!(values(&store), "1 1 - -");
     let info = store.info().replica.unwrap();
     assert!(!info.is_synced, "{info:?}");
-    close(primary.snapshot(1, &["SET a 2"]));
-    assert_eq!(values(&store), "2 2 - -");
+    close(primary.snapshot(&["SET a 2", "SET b 2", "SET c 3"]));
+    assert_eq!(values(&store), "2 2 3 -");
 }
 
 #[test]
-fn another_shard_count_replaces_all_keys() {
+fn a_primary_with_a_stream_for_each_shard_is_refused() {
     let (mut primary, store) = Primary::synced();
-    (primary.shards, primary.history) = (1, HistoryId(8));
-    // The first attempt tells the replica the count.
-    for _ in 0..2 {
-        close(primary.snapshot(0, &["SET c 2"]));
-        let values = values(&store);
-        assert!(values == "1 1 - -" || values == "- - 2 -", "{values}");
-    }
-    assert_eq!(values(&store), "- - 2 -");
-    assert_eq!(store.info().replica.unwrap().streams, 1);
+    (primary.shards, primary.history) = (2, HistoryId(8));
+    let _ = primary.snapshot(&["SET c 2"]).read_to_end(&mut Vec::new());
+    assert_eq!(values(&store), "1 1 - -");
+    let error = store.info().replica.unwrap().last_error.unwrap();
+    assert!(error.contains("Upgrade the primary"), "{error}");
 }

@@ -5,9 +5,10 @@
 use crate::replay::{Effect, changes_libraries};
 use kevy_engine::Keyspace;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{DERIVE, key_of_effect, split_effect};
+use kevy_proto::log::{DERIVE, Requests, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::slot::SlotMap;
+use kevy_proto::time::Now;
 
 /// Where an effect is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,5 +111,45 @@ pub fn with_loans<K: Keyspaces + ?Sized, R>(
         let returned = stores.keyspace(host).give_back(key);
         stores.keyspace(owner).take_back(returned);
     }
+    applied
+}
+
+/// Calls `apply` for each store in which `effect` is applied, with the loans that it needs. Libraries are skipped.
+///
+/// # Errors
+/// The first one of `apply`.
+pub fn apply_routed<K: Keyspaces + ?Sized, E>(
+    stores: &mut K,
+    map: SlotMap,
+    effect: Args<'_>,
+    mut apply: impl FnMut(&mut K, ShardId) -> Result<(), E>,
+) -> Result<(), E> {
+    match route(map, effect) {
+        Route::One(id) => apply(stores, id),
+        Route::Borrowing(host) => {
+            with_loans(stores, (map, host), effect, |stores| apply(stores, host))
+        }
+        Route::Every => (0..map.shards()).try_for_each(|id| apply(stores, ShardId(id))),
+        Route::Libraries => Ok(()),
+    }
+}
+
+/// As [`replay`](crate::replay()), for the keyspaces of all stores, on the calling thread.
+///
+/// # Errors
+/// The first request that cannot be applied. Those after it are skipped.
+pub fn replay_routed(
+    stores: &mut [Keyspace],
+    now: Now,
+    requests: &Requests<'_>,
+) -> Result<(), String> {
+    let (map, mut applied) = (SlotMap::new(stores.len() as u16), Ok(()));
+    requests.walk(|effect, encoded| {
+        if applied.is_ok() {
+            applied = apply_routed(stores, map, effect, |stores, id| {
+                crate::replay(stores.keyspace(id), now, &Requests::encoded(1, encoded))
+            });
+        }
+    });
     applied
 }

@@ -1,4 +1,4 @@
-//! Figures of the logs.
+//! Figures of the log.
 
 use super::Log;
 
@@ -17,13 +17,13 @@ use super::Log;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LogInfo {
-    /// Bytes of the log since the last snapshots.
+    /// Bytes of the log since the last snapshot.
     pub log_bytes: u64,
-    /// Bytes of those snapshots.
+    /// Bytes of that snapshot.
     pub snapshot_bytes: u64,
     /// Bytes of the log that are not known to be durable.
     pub held_bytes: u64,
-    /// Snapshots completed since the store was opened, of all shards together.
+    /// Snapshots completed since the store was opened.
     pub snapshots: u64,
     /// Why the log cannot be written now, if it cannot.
     pub fault: Option<String>,
@@ -32,18 +32,14 @@ pub struct LogInfo {
 impl Log {
     /// What the files are like.
     pub(crate) fn info(&self) -> LogInfo {
-        let mut info = LogInfo::default();
-        for shard in &self.shards {
-            let state = shard.lock();
-            let (log_bytes, snapshot_bytes) = state.journal.sizes();
-            info.log_bytes += log_bytes;
-            info.snapshot_bytes += snapshot_bytes;
-            info.held_bytes += state.journal.held_bytes();
-            info.snapshots += state.snapshots.ended;
-            info.fault = info
-                .fault
-                .or_else(|| state.journal.fault().map(ToString::to_string));
+        let state = self.lock();
+        let (log_bytes, snapshot_bytes) = state.journal.sizes();
+        LogInfo {
+            log_bytes,
+            snapshot_bytes,
+            held_bytes: state.journal.held_bytes(),
+            snapshots: state.snapshots.ended,
+            fault: state.journal.fault().map(ToString::to_string),
         }
-        info
     }
 }

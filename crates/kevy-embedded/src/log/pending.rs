@@ -1,10 +1,6 @@
 //! Changes under `Always` that are in the keyspace but not yet durable, and the calls that depend on them.
-//!
-//! Recovery drops a torn transaction and keeps what follows it, so nothing may build on one before all its parts are durable.
-//! Its locks ensure that, except when the disk fails: then they are released early.
 
-use super::{Awaited, Gate, Log};
-use crate::KevyResult;
+use super::{Gate, Log};
 use crate::held::{Held, keys_of};
 use crate::shard::Shard;
 use kevy_engine::Command;
@@ -14,19 +10,18 @@ use kevy_proto::command::Flags;
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::collections::HashSet;
 
-/// One log entry of a shard. It is kept until the first call after it is durable, so `HELD_BYTES` bounds these too.
+/// One call's changes of a shard. It is kept until the first call after it is durable, so `HELD_BYTES` bounds these too.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// Where it ends in each log that has a part of it.
-    ends: Vec<Awaited>,
+    /// Where the log ends behind them.
+    end: u64,
     /// The keys it changes; `None` if any key may have changed.
     keys: Option<HashSet<Vec<u8>>>,
 }
 
-/// What a call is about to do with the shards it holds.
+/// What a call is about to read in the shards it holds.
 #[derive(Clone, Copy)]
 pub(crate) enum Access<'a> {
-    Write,
     Read(&'a Command, Args<'a>),
     ReadKey(&'a [u8]),
 }
@@ -38,7 +33,6 @@ impl Pending {
         };
         let has = |key: &[u8]| changed.contains(key);
         match access {
-            Access::Write => true,
             Access::Read(command, args) => {
                 named_keys(command, args).is_none_or(|keys| keys.args().iter().any(has))
             }
@@ -65,39 +59,42 @@ fn changed_keys(shard: &Shard) -> Option<HashSet<Vec<u8>>> {
 }
 
 impl Log {
-    /// Notes that the effects of `shard` are durable once the logs are synced up to `ends`.
-    pub(super) fn note_pending(&self, shard: &mut Shard, ends: &[Awaited]) {
-        if !self.is_always || shard.effects.is_empty() {
+    /// Notes that the effects of a call are durable once the log is synced up to `end`.
+    pub(super) fn note_pending(&self, held: &mut Held<'_>, end: u64) {
+        // A key that a read found expired is gone, durable or not.
+        if !self.is_always || held.is_read {
             return;
         }
-        self.forget_durable(shard);
-        let (ends, keys) = (ends.to_vec(), changed_keys(shard));
-        shard.pending.push(Pending { ends, keys });
+        for (_, shard) in held.shards().filter(|(_, shard)| !shard.effects.is_empty()) {
+            self.forget_durable(shard);
+            let keys = changed_keys(shard);
+            shard.pending.push(Pending { end, keys });
+        }
     }
 
     fn forget_durable(&self, shard: &mut Shard) {
-        shard.pending.retain(|entry| !self.is_durable(&entry.ends));
+        shard.pending.retain(|entry| entry.end > self.synced());
     }
 
-    /// Waits for the cross-shard transactions that `access` depends on. Returns what else a read must wait for.
-    ///
-    /// # Errors
-    /// [`KevyError::NotDurable`](crate::KevyError::NotDurable) if the disk fails meanwhile.
-    pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> KevyResult<Gate> {
-        let is_read = !matches!(access, Access::Write);
-        held.is_read = is_read;
-        let (mut transactions, mut seen) = (Gate::default(), Gate::default());
-        for (_, shard) in held.shards() {
-            self.forget_durable(shard);
-            for entry in shard.pending.iter().filter(|entry| entry.affects(access)) {
-                if entry.ends.len() > 1 {
-                    transactions.awaited.extend(&entry.ends);
-                } else if is_read {
-                    seen.awaited.extend(&entry.ends);
-                }
-            }
+    /// What a read must wait for.
+    pub(crate) fn admit(&self, held: &mut Held<'_>, access: Access<'_>) -> Gate {
+        held.is_read = true;
+        self.gate_for(held, |entry| entry.affects(access))
+    }
+
+    /// A write or a transaction that has changed nothing may still tell of any key of its shards.
+    pub(super) fn gate_without_effects(&self, held: &mut Held<'_>) -> Gate {
+        if !self.is_always || held.is_read {
+            return Gate::default();
         }
-        self.wait(&transactions)?;
-        Ok(seen)
+        self.gate_for(held, |_| true)
+    }
+
+    fn gate_for(&self, held: &mut Held<'_>, is_seen: impl Fn(&Pending) -> bool) -> Gate {
+        let ends = held.shards().filter_map(|(_, shard)| {
+            self.forget_durable(shard);
+            Some(shard.pending.iter().rfind(|entry| is_seen(entry))?.end)
+        });
+        Gate::until(ends.max().unwrap_or(0))
     }
 }

@@ -1,4 +1,4 @@
-//! `Always` while one of two logs fails.
+//! `Always` while the log fails.
 
 use super::start_worker;
 use crate::core::Core;
@@ -8,10 +8,10 @@ use kevy_proto::resp::RequestBuffer;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// Key `b` is on shard 0, which works. Key `a` is on shard 1, which fails.
+/// Key `b` is on shard 0, and key `a` on shard 1.
 struct Failing {
     core: Arc<Core>,
-    workers: Vec<JoinHandle<()>>,
+    worker: Option<JoinHandle<()>>,
     _directory: tempfile::TempDir,
 }
 
@@ -23,12 +23,12 @@ impl Failing {
         let core = Arc::new(Core::open(config.with_appendfsync(AppendFsync::Always)).unwrap());
         let log = core.log.clone().unwrap();
         {
-            let (journal, now) = (&mut log.shards[1].lock().journal, log.clock.monotonic());
+            let (journal, now) = (&mut log.lock().journal, log.clock.monotonic());
             let task = journal.poll_operation(now).unwrap().task;
             journal.handle_done(task, Err(std::io::Error::other("broken").into()), now);
         }
         Self {
-            workers: vec![start_worker(Arc::clone(&core), log, 0).unwrap()],
+            worker: None,
             core,
             _directory: directory,
         }
@@ -36,11 +36,11 @@ impl Failing {
 
     fn recover(&mut self) {
         let log = self.core.log.as_ref().unwrap();
-        let worker = start_worker(Arc::clone(&self.core), Arc::clone(log), 1);
-        self.workers.push(worker.unwrap());
-        let mut state = log.shards[1].lock();
+        let worker = start_worker(Arc::clone(&self.core), Arc::clone(log));
+        self.worker = Some(worker.unwrap());
+        let mut state = log.lock();
         while state.journal.fault().is_some() {
-            state = log.shards[1].await_progress(state);
+            state = log.await_progress(state);
         }
     }
 
@@ -63,20 +63,22 @@ impl Failing {
 impl Drop for Failing {
     fn drop(&mut self) {
         self.core.log.as_ref().unwrap().stop(false);
-        for worker in self.workers.drain(..) {
+        if let Some(worker) = self.worker.take() {
             worker.join().unwrap();
         }
     }
 }
 
 #[test]
-fn no_write_builds_on_a_transaction_that_recovery_could_drop() {
+fn no_call_that_builds_on_an_undurable_transaction_succeeds() {
     let mut store = Failing::new();
     store.assert_not_durable(&["MSET a 1 b 1", "APPEND b 2", "SETNX b 3", "GET b"]);
-    assert!(Transaction::begin(&store.core, &Reach::One(0)).is_err());
+    let transaction = Transaction::begin(&store.core, &Reach::One(0)).unwrap();
+    assert!(transaction.commit().is_err());
     assert_eq!(store.run("EXISTS {a}2 {b}2").unwrap(), Reply::Integer(0));
     store.recover();
-    assert_eq!(store.run("INCR b").unwrap(), Reply::Integer(2));
+    // The log has kept the failed writes, in their order.
+    assert_eq!(store.run("INCR b").unwrap(), Reply::Integer(13));
 }
 
 #[test]

@@ -4,7 +4,6 @@ use super::Member;
 use super::stores::Lent;
 use crate::core::{Core, lock};
 use crate::listener::Listener;
-use crate::log::{Access, Awaited};
 use crate::reach::Reach;
 use crate::socket::{self, EVENTS, Socket};
 use bytes::Bytes;
@@ -36,7 +35,7 @@ pub(super) struct Host {
     disk: Option<FileDisk>,
     links: BTreeMap<LinkId, Link>,
     /// The flushes that wait for the logs: one of each kind at most.
-    flushes: Vec<(Durability, u64, Vec<Awaited>)>,
+    flushes: Vec<(Durability, u64, u64)>,
     buffer: Vec<u8>,
 }
 
@@ -116,11 +115,10 @@ impl Host {
         if can_work && machine.has_work(may_write) {
             can_work = work(machine, core, may_write);
         }
-        let is_durable =
-            |awaited: &[Awaited]| core.log.as_ref().is_none_or(|log| log.is_durable(awaited));
+        let is_durable = |awaited: u64| core.log.as_ref().is_none_or(|log| log.synced() >= awaited);
         for (kind, number, _) in self
             .flushes
-            .extract_if(.., |(.., awaited)| is_durable(awaited))
+            .extract_if(.., |(.., awaited)| is_durable(*awaited))
         {
             machine.handle_flushed(kind, number);
         }
@@ -222,12 +220,12 @@ impl Host {
                 return true;
             }
             Action::Flush(kind, number) => {
-                let awaited = core.log.as_ref().map_or_else(Vec::new, |log| match kind {
-                    Durability::Acknowledged if log.is_written() && !log.is_always => Vec::new(),
-                    Durability::Synced => log.ends(),
-                    Durability::Acknowledged | Durability::Forced => log.request_sync().awaited,
+                let awaited = core.log.as_ref().map_or(0, |log| match kind {
+                    Durability::Acknowledged if log.is_written() && !log.is_always => 0,
+                    Durability::Synced => log.end(),
+                    Durability::Acknowledged | Durability::Forced => log.request_sync(),
                 });
-                let is_done = awaited.is_empty();
+                let is_done = awaited == 0;
                 self.flushes.push((kind, number, awaited));
                 return is_done;
             }
@@ -245,10 +243,9 @@ impl Host {
 
 /// Lets the machine take one step. False if the shards cannot be used.
 fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
-    let Ok(mut held) = core.hold(&Reach::Each) else {
+    let Ok(held) = core.hold(&Reach::Each) else {
         return false;
     };
-    let may_write = may_write && core.admit(&mut held, Access::Write).is_ok();
     let (now, mut lent) = (held.now, Lent { core, held });
     machine.work(&mut lent, may_write, now);
     let has_changed = lent.held.has_changed();

@@ -43,10 +43,7 @@ impl kevy_member::Stores for Lent<'_> {
 
     fn commit(&mut self) {
         // A fault shows in the flush that follows.
-        let gate = self.core.settle_within(&mut self.held);
-        if gate.is_isolated {
-            _ = self.core.wait(&gate);
-        }
+        self.core.settle_within(&mut self.held);
     }
 
     fn has_room(&mut self) -> bool {

@@ -1,5 +1,5 @@
-//! A store that follows a primary. One thread ([`host`]) carries the bytes of all streams to the server's machines
-//! ([`follower`]), and [`apply`] changes the keys from one consistent state to the next.
+//! A store that follows a primary. One thread ([`host`]) carries the bytes of its stream to the server's machine
+//! ([`follower`]), and [`apply`] changes the keys entry by entry.
 
 mod apply;
 mod follower;
@@ -9,6 +9,7 @@ mod probes;
 use crate::config::Config;
 use crate::core::{Core, lock, random};
 use crate::{KevyError, KevyResult};
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Address;
 use kevy_replicate::SinkConfig;
 use mio::{Poll, Waker};
@@ -25,7 +26,7 @@ const ID: &str = "kevy-embedded-replica";
 /// What a store knows of its primary.
 #[derive(Debug)]
 pub(crate) struct Replica {
-    /// Host and port of the primary's first shard, for replicas.
+    /// Where the primary listens for replicas.
     host: String,
     port: u16,
     /// Whom to ask if that is down from the start.
@@ -66,13 +67,13 @@ pub struct ReplicaInfo {
     pub primary: String,
     /// The id of the group that is followed, once a member has named it. The store follows no other server from then on.
     pub group_id: Option<String>,
-    /// How many streams the primary has; 0 before it was reached.
+    /// How many streams the primary has: 1, or 0 before it was reached.
     pub streams: usize,
     /// How many of them are connected.
     pub connected: usize,
-    /// Whether the store holds a state that the primary had, on every stream.
+    /// Whether the store holds a state that the primary had.
     pub is_synced: bool,
-    /// Entries applied, of all streams together.
+    /// The offset of the last entry that was applied.
     pub applied_offset: u64,
     /// Entries that the primary is known to have and that are not here.
     pub lag_frames: u64,
@@ -112,7 +113,7 @@ impl Replica {
             sink_config: SinkConfig {
                 reconnect_min: config.replica_reconnect.0,
                 reconnect_max: config.replica_reconnect.1,
-                ..SinkConfig::new(&id, None)
+                ..SinkConfig::new(&id, Some((ShardId(0), 1)))
             },
             state: Mutex::default(),
             changed: Condvar::new(),

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// Tokens of probes begin here, above those of streams.
+/// Tokens of probes begin here, above that of the stream.
 const FIRST_TOKEN: usize = 1 << 20;
 /// How much of an answer a turn reads.
 const READ_BYTES: usize = 1024;

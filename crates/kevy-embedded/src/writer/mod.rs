@@ -11,24 +11,20 @@
 //! stream is taken last, after those of shards, and held only while an entry is put behind the others or the next bytes of a
 //! connection are fetched: a replica that takes nothing holds up nobody, it falls out of the backlog.
 //!
-//! If calls wait until what they wrote is durable (`AppendFsync::Always`), so do entries: a replica never shows what a crash undoes.
+//! With files, the entries are those of the log. Each waits like its call: for the kernel, or under `AppendFsync::Always` for a sync.
 
 mod full_sync;
 mod host;
 mod undurable;
 
 use crate::core::{Core, lock, random};
-use crate::held::Held;
 use crate::listener::Listener;
-use crate::log::{Gate, Log};
+use crate::log::Log;
 use crate::{Config, KevyError, KevyResult};
-use bytes::BytesMut;
+use bytes::Bytes;
 use host::Host;
-use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{key_of_effect, push_effects};
 use kevy_proto::replication::{Epoch, History, HistoryId};
-use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use kevy_replicate::{ReplicaStatus, Source, SourceConfig};
 use mio::{Poll, Waker};
@@ -46,7 +42,7 @@ pub(crate) struct Writer {
     /// Where replicas connect.
     pub(crate) address: SocketAddr,
     stream: Mutex<Stream>,
-    /// What is written must be durable here before it is sent, if there is such a log.
+    /// An entry must be safe here before it is sent.
     log: Option<Arc<Log>>,
     waker: Waker,
     /// For the thread, until it begins.
@@ -168,7 +164,7 @@ impl Writer {
                 is_asleep: false,
                 is_stopping: false,
             }),
-            log: log.filter(|log| log.is_always).map(Arc::clone),
+            log: log.map(Arc::clone),
             waker,
             host: Mutex::new(Some(host)),
         })
@@ -197,38 +193,30 @@ impl Writer {
         }
     }
 
-    /// What was done under the locks is the next entry, unless it is nothing. `gate` says what its durability needs.
-    pub(crate) fn append(&self, held: &mut Held<'_>, gate: &Gate) {
-        let written = held.shards().map(|(_, shard)| &shard.effects);
-        let written: Vec<&Effects> = written.filter(|effects| !effects.is_empty()).collect();
-        if written.is_empty() {
-            return;
-        }
-        let mut payload = BytesMut::new();
-        match written.as_slice() {
-            [one] => push_effects(&mut payload, one.iter()),
-            _ => push_effects(&mut payload, all_of(&written).into_iter()),
-        }
+    /// Appends and sends an entry of a store without files.
+    pub(crate) fn append(&self, entry: Bytes) {
         let mut stream = lock(&self.stream);
-        let offset = stream.source.append(payload.freeze());
-        if self.log.is_some() {
-            stream.undurable.note(offset, gate.awaited.clone());
-        }
+        stream.source.append(entry);
         self.release(stream);
     }
 
-    /// Something has become durable in a log.
-    pub(crate) fn handle_durable(&self) {
-        if self.log.is_some() {
-            self.release(lock(&self.stream));
-        }
+    /// Appends the log's last entry, which ends at `end`. The caller holds the log's lock, so both have one order.
+    pub(crate) fn append_logged(&self, entry: Bytes, end: u64) {
+        let mut stream = lock(&self.stream);
+        let offset = stream.source.append(entry);
+        stream.undurable.note(offset, end);
+        self.release(stream);
+    }
+
+    /// More of the log may be written or synced.
+    pub(crate) fn handle_log_progress(&self) {
+        self.release(lock(&self.stream));
     }
 
     /// Lets entries out that may be sent, and wakes the thread if there are any.
     fn release(&self, mut stream: MutexGuard<'_, Stream>) {
-        let log = self.log.as_ref();
-        let is_durable = |awaited: &[_]| log.is_none_or(|log| log.is_durable(awaited));
-        let sendable = stream.undurable.sendable(is_durable);
+        let safe = self.log.as_deref().map_or(u64::MAX, Log::safe);
+        let sendable = stream.undurable.sendable(safe);
         stream.source.set_sendable(sendable);
         let released = sendable.min(stream.source.last_offset());
         let has_more = released > stream.released;
@@ -264,17 +252,6 @@ impl From<ReplicaStatus> for WriterReplica {
     }
 }
 
-/// The requests of several shards. What is said of all keys by each of them is said once.
-fn all_of<'a>(written: &[&'a Effects]) -> Vec<Args<'a>> {
-    let mut says_all = false;
-    let all = written.iter().flat_map(|effects| effects.iter());
-    all.filter(|request| {
-        let is_of_all = key_of_effect(*request).is_none();
-        !is_of_all || !std::mem::replace(&mut says_all, true)
-    })
-    .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -291,7 +268,7 @@ mod tests {
             .with_embed_writer("127.0.0.1:0")
     }
 
-    /// A store whose logs have no threads yet, so that nothing becomes durable, and a write that waits for them.
+    /// A store whose log has no thread yet, so that nothing becomes durable, and a write that waits for it.
     fn write_without_disk(directory: &Path) -> (Shared, JoinHandle<bool>) {
         let shared = Shared::new(Arc::new(Core::open(config(directory)).unwrap()));
         shared.start_writer().unwrap();
@@ -336,7 +313,7 @@ mod tests {
         let mut client = connect(&shared);
         await_silence(&mut client, 1);
         assert!(!writing.is_finished());
-        shared.start_workers().unwrap();
+        shared.start_worker().unwrap();
         let ReplicaEvent::Frame(frame) = next(&mut client) else {
             panic!("no entry");
         };
@@ -359,7 +336,7 @@ mod tests {
         let mut client = connect(&shared);
         assert_eq!(next(&mut client), ReplicaEvent::SnapshotBegin { offset: 2 });
         await_silence(&mut client, 2);
-        shared.start_workers().unwrap();
+        shared.start_worker().unwrap();
         let ReplicaEvent::SnapshotChunk(chunk) = next(&mut client) else {
             panic!("no snapshot");
         };

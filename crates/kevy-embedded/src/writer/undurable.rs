@@ -1,27 +1,22 @@
-//! Entries of the stream that a crash could still undo: whoever follows is not to see them yet.
+//! Entries of the stream that the log does not keep yet as `appendfsync` promises. Replicas must not see them.
 
-use crate::log::Awaited;
 use std::collections::VecDeque;
 
-/// Entries that were not durable when they were written, in order, and up to where which logs must be for it. There are at most as many
-/// as threads that write: each waits for its own.
+/// The offsets of these entries, in order, each with the log's end behind it. There are about as many as threads that write,
+/// because each waits for its own.
 #[derive(Debug, Default)]
 pub(super) struct Undurable {
-    entries: VecDeque<(u64, Vec<Awaited>)>,
+    entries: VecDeque<(u64, u64)>,
 }
 
 impl Undurable {
-    /// Entry `offset` waits for this.
-    pub(super) fn note(&mut self, offset: u64, awaited: Vec<Awaited>) {
-        if !awaited.is_empty() {
-            self.entries.push_back((offset, awaited));
-        }
+    pub(super) fn note(&mut self, offset: u64, end: u64) {
+        self.entries.push_back((offset, end));
     }
 
-    /// The last entry that may be sent: all up to it are durable. `u64::MAX` if nothing waits.
-    pub(super) fn sendable(&mut self, is_durable: impl Fn(&[Awaited]) -> bool) -> u64 {
-        let is_over = |(_, awaited): &mut (u64, Vec<Awaited>)| is_durable(awaited);
-        while self.entries.pop_front_if(is_over).is_some() {}
+    /// The last entry that may be sent if the log is `safe` up to there. `u64::MAX` if nothing waits.
+    pub(super) fn sendable(&mut self, safe: u64) -> u64 {
+        while self.entries.pop_front_if(|(_, end)| *end <= safe).is_some() {}
         let first = self.entries.front();
         first.map_or(u64::MAX, |(offset, _)| offset - 1)
     }
@@ -36,18 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_let_out_in_order_once_all_their_logs_are_durable() {
+    fn entries_are_let_out_in_order_once_the_log_has_them() {
         let mut undurable = Undurable::default();
-        undurable.note(4, vec![(0, 10), (1, 20)]);
-        undurable.note(5, Vec::new());
-        undurable.note(6, vec![(0, 11)]);
-        let durable = |ends: [u64; 2]| {
-            move |awaited: &[Awaited]| awaited.iter().all(|(shard, end)| ends[*shard] >= *end)
-        };
-        assert_eq!(undurable.sendable(durable([11, 19])), 3);
-        assert_eq!(undurable.sendable(durable([10, 20])), 5);
+        undurable.note(4, 10);
+        undurable.note(5, 20);
+        assert_eq!(undurable.sendable(9), 3);
+        assert_eq!(undurable.sendable(19), 4);
         assert!(!undurable.is_empty());
-        assert_eq!(undurable.sendable(durable([11, 20])), u64::MAX);
+        assert_eq!(undurable.sendable(20), u64::MAX);
         assert!(undurable.is_empty());
     }
 }

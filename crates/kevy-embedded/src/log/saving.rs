@@ -1,0 +1,238 @@
+//! Snapshots for the directory. One begins with all shards locked, so it is the state at a frame boundary. The worker then walks
+//! over the shards, a few keys at a time.
+
+use super::Log;
+use crate::core::{Core, lock};
+use crate::shard::{Shard, Walk};
+use crate::{KevyError, KevyResult};
+use kevy_engine::Effects;
+use kevy_engine::keyspace::SnapshotProgress;
+use kevy_proto::resp::RequestBuffer;
+use kevy_proto::time::Instant;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How many keys are written at a time, under the lock of their shard.
+const ENTRIES_PER_STEP: usize = 128;
+/// How long the worker leaves the shards to others between two steps, or two attempts to lock one.
+pub(super) const WALK_PAUSE: Duration = Duration::from_micros(50);
+/// How long a turn waits for shards. Each further attempt to lock all of them may take twice as long, up to the limit.
+const LOCKING_TIME: Duration = Duration::from_millis(2);
+const LOCKING_TIME_MAX: Duration = Duration::from_millis(256);
+/// How many times as long the callers are left alone after an attempt has failed.
+const REST_FACTOR: u32 = 10;
+
+/// What callers and the worker know of snapshots.
+#[derive(Debug, Default)]
+pub(super) struct Snapshots {
+    is_wanted: bool,
+    begun: u64,
+    pub(super) ended: u64,
+    /// Why the last one failed, if it did.
+    failure: Option<String>,
+}
+
+impl Snapshots {
+    pub(super) fn end(&mut self, failure: Option<String>) {
+        (self.ended, self.failure) = (self.begun, failure);
+    }
+}
+
+/// Gives the worker precedence at one shard. The worker only tries locks, and under load would never find that shard free.
+#[derive(Debug, Default)]
+pub(crate) struct Turnstile {
+    /// A hint: one more than the number of the shard for which the worker holds `passage`, or 0.
+    closed: AtomicUsize,
+    passage: Mutex<()>,
+}
+
+impl Turnstile {
+    /// A call is about to lock this shard.
+    #[inline]
+    pub(crate) fn pass(&self, index: usize) {
+        if self.closed.load(Ordering::Relaxed) == index + 1 {
+            drop(lock(&self.passage));
+        }
+    }
+
+    /// Locks a shard, unless the calls that have passed hold it beyond `deadline`.
+    fn lock<'a>(
+        &self,
+        core: &'a Core,
+        index: usize,
+        deadline: Instant,
+    ) -> Option<MutexGuard<'a, Shard>> {
+        let _passage = lock(&self.passage);
+        self.closed.store(index + 1, Ordering::Relaxed);
+        let mut shard = core.try_lock_shard(index);
+        while shard.is_none() && core.clock.monotonic() < deadline {
+            std::thread::sleep(WALK_PAUSE);
+            shard = core.try_lock_shard(index);
+        }
+        self.closed.store(0, Ordering::Relaxed);
+        shard
+    }
+}
+
+impl Log {
+    /// Takes a snapshot of the store as it is now or a moment later, and waits until it has replaced the log.
+    ///
+    /// # Errors
+    /// [`KevyError::NotDurable`] if the disk fails.
+    pub(crate) fn save(&self) -> KevyResult<()> {
+        let mut state = self.lock();
+        state.snapshots.is_wanted = true;
+        self.poke(&mut state);
+        let wanted = state.snapshots.begun + 1;
+        while state.snapshots.ended < wanted {
+            if self.is_stopping.load(Ordering::Relaxed) {
+                return Err(KevyError::Closed);
+            }
+            state = self.await_progress(state);
+        }
+        let failure = state.snapshots.failure.clone();
+        failure.map_or(Ok(()), |failure| Err(KevyError::NotDurable(failure)))
+    }
+}
+
+/// The worker's part in snapshots.
+#[derive(Debug, Default)]
+pub(super) struct Saver {
+    /// The shards whose walk has not ended, and the number of keys in the others.
+    left: Vec<usize>,
+    keys: u64,
+    /// After a failed attempt to lock all shards: when the next one is due, and how long it may take.
+    retry: Option<(Instant, Duration)>,
+}
+
+/// How a snapshot stands after a turn of the worker.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Saving {
+    None,
+    /// It waits for a shard or for the disk.
+    Waiting,
+    Walking,
+}
+
+impl Saver {
+    /// Begins a snapshot if one is due, or goes on with it.
+    pub(super) fn drive(&mut self, core: &Core, log: &Log) -> Saving {
+        let (config, now) = (&core.config, log.clock.monotonic());
+        let mut state = log.lock();
+        let journal = &state.journal;
+        let (is_running, may_begin) = (journal.has_snapshot(), journal.may_begin_snapshot());
+        let is_due = !is_running
+            && journal.allows_automatic_snapshot(now)
+            && journal.needs_rewrite(config.rewrite_percentage, config.rewrite_min_bytes);
+        state.snapshots.is_wanted |= is_due;
+        let is_wanted = state.snapshots.is_wanted && !log.is_stopping.load(Ordering::Relaxed);
+        drop(state);
+        if is_running {
+            self.walk(core, log)
+        } else if !self.left.is_empty() {
+            self.abandon_walk(core, log);
+            Saving::Waiting
+        } else if !is_wanted {
+            Saving::None
+        } else if may_begin && self.retry.is_none_or(|(at, _)| at <= now) {
+            self.begin(core, log)
+        } else {
+            Saving::Waiting
+        }
+    }
+
+    fn begin(&mut self, core: &Core, log: &Log) -> Saving {
+        let time = self.retry.take().map_or(LOCKING_TIME, |(_, time)| time);
+        let deadline = log.clock.monotonic() + time;
+        let shards = (0..core.shards.len()).map(|index| log.turnstile.lock(core, index, deadline));
+        let Some(mut shards) = shards.collect::<Option<Vec<_>>>() else {
+            self.retry = Some((
+                deadline + time * REST_FACTOR,
+                LOCKING_TIME_MAX.min(2 * time),
+            ));
+            return Saving::Waiting;
+        };
+        if shards.iter().any(|shard| shard.walk != Walk::None) {
+            self.retry = Some((deadline + LOCKING_TIME * REST_FACTOR, time));
+            return Saving::Waiting;
+        }
+        debug_assert!(
+            !log.lanes.has_commits(),
+            "calls collect before they release their shards"
+        );
+        let now = log.clock.now();
+        for shard in &mut shards {
+            shard.keyspace.begin_file_snapshot(now.unix);
+            shard.walk = Walk::File;
+        }
+        (self.left, self.keys) = ((0..shards.len()).collect(), 0);
+        let state = &mut *log.lock();
+        state.journal.begin_snapshot(None);
+        state
+            .journal
+            .push_entries(log.libraries.iter().map(RequestBuffer::args));
+        if let Some(number) = state.journal.snapshot_number() {
+            state.journal.settle_snapshot(number);
+        }
+        state.snapshots.is_wanted = false;
+        state.snapshots.begun += 1;
+        Saving::Walking
+    }
+
+    /// Takes a step in each shard, as far as the file has room.
+    fn walk(&mut self, core: &Core, log: &Log) -> Saving {
+        let (mut effects, mut saving) = (Effects::on(), Saving::Waiting);
+        let deadline = log.clock.monotonic() + LOCKING_TIME;
+        for _ in 0..self.left.len() {
+            if !log.lock().journal.wants_entries() {
+                break;
+            }
+            // The shards take turns, because each keeps what callers change ahead of the walk until its next step.
+            self.left.rotate_right(1);
+            let Some(mut shard) = log.turnstile.lock(core, self.left[0], deadline) else {
+                continue;
+            };
+            effects.clear();
+            match shard
+                .keyspace
+                .advance_snapshot(ENTRIES_PER_STEP, &mut effects)
+            {
+                SnapshotProgress::Running => {}
+                SnapshotProgress::Complete(keys) => {
+                    shard.walk = Walk::None;
+                    self.left.remove(0);
+                    self.keys += keys;
+                }
+                // All keys were removed, so nobody needs this state. Whoever asked for it gets the next snapshot.
+                SnapshotProgress::Gone => {
+                    let mut state = log.lock();
+                    state.journal.abandon_snapshot();
+                    state.snapshots.is_wanted = true;
+                    return Saving::Walking;
+                }
+            }
+            drop(shard);
+            let journal = &mut log.lock().journal;
+            journal.push_entries(effects.iter());
+            if self.left.is_empty() {
+                journal.complete_snapshot(self.keys);
+            }
+            saving = Saving::Walking;
+        }
+        saving
+    }
+
+    fn abandon_walk(&mut self, core: &Core, log: &Log) {
+        let deadline = log.clock.monotonic() + LOCKING_TIME;
+
+        self.left.retain(|&index| {
+            let Some(mut shard) = log.turnstile.lock(core, index, deadline) else {
+                return true;
+            };
+            shard.keyspace.abandon_snapshot();
+            shard.walk = Walk::None;
+            false
+        });
+    }
+}
