@@ -41,6 +41,7 @@ pub mod report;
 pub mod run;
 mod scaling;
 mod scope_move;
+mod shard_costs;
 pub mod stats;
 pub mod table;
 pub mod workload;

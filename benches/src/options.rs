@@ -24,6 +24,7 @@ use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
 use crate::scaling::ScalingOptions;
 use crate::scope_move::ScopeMoveOptions;
+use crate::shard_costs::ShardCostOptions;
 use crate::workload::{Command, Fsync, Workload};
 
 /// End-to-end performance gate of kevy: side by side with other servers, in interleaved rounds.
@@ -211,6 +212,8 @@ pub(crate) struct CommandLine {
     pub(crate) hit_rate: HitRateOptions,
     #[command(flatten)]
     pub(crate) growth: GrowthOptions,
+    #[command(flatten)]
+    pub(crate) shard_costs: ShardCostOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
     #[command(flatten)]

@@ -21,6 +21,7 @@ use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
 use crate::scaling::{self, ScalingOptions};
 use crate::scope_move::{self, ScopeMoveOptions};
+use crate::shard_costs::{self, ShardCostOptions};
 use crate::{gate, idle, instructions, interrupt, memory, persistence, plot, process, table};
 
 /// Runs what the whole command line asks for.
@@ -42,6 +43,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.growth.is_on {
         return run_growth(&line.options, &line.growth);
+    }
+    if line.shard_costs.is_on {
+        return run_shard_costs(&line.options, &line.shard_costs);
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
@@ -362,6 +366,17 @@ fn run_deployed(options: &Options, selected: &DeployedOptions) -> Result<Vec<Str
     println!("{}", deployed::table(&rows));
     write_json(options.json.as_deref(), &rows)?;
     Ok(deployed::findings(&rows, &options.floor))
+}
+
+fn run_shard_costs(options: &Options, selected: &ShardCostOptions) -> Result<Vec<String>, Error> {
+    prepare(options)?;
+    let kevy = options
+        .kevy_args()?
+        .ok_or_else(|| Error::Usage("--shard-costs needs kevy".into()))?;
+    let rows = shard_costs::measure(&kevy, selected)?;
+    println!("{}", shard_costs::table(&rows, selected));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(shard_costs::findings(&rows, selected))
 }
 
 fn run_newcomer(options: &Options, selected: &NewcomerOptions) -> Result<Vec<String>, Error> {
