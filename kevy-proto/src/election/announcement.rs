@@ -39,7 +39,7 @@ pub struct Announcement {
     pub sentinel_port: Option<u16>,
     /// A client of the sender wants the primary of this epoch to hand over.
     pub failover: Option<Epoch>,
-    /// The number of its shard ports, if it has scopes and answers there for all of them.
+    /// The number of its shard ports, if it answers there for the keys of all scopes. Earlier releases send it only with scopes.
     pub cluster_shards: Option<u16>,
     /// The sender's disk is full, failing or hung, or a shard is stuck.
     pub is_sick: bool,

@@ -85,6 +85,8 @@ pub(crate) struct Exec {
     is_busy: bool,
     /// The shard is in the middle of something else, and only answers clients because a script is slow.
     is_attending: bool,
+    /// The planned command runs here even if it came to the port of another shard.
+    serves_all_slots: bool,
     attendant: scripting::busy::Attendant,
 }
 

@@ -11,6 +11,7 @@ use kevy_elect::Membership;
 use kevy_proto::election::{Announcement, NodeId};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
+use kevy_proto::slot::SlotMap;
 use kevy_proto::time::Instant;
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -80,8 +81,10 @@ pub(crate) struct MemberView {
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
     pub(crate) is_removed: bool,
-    /// Its shard ports answer for the same slots as this member's, whatever the scopes of their keys.
+    /// Its shard ports and this member's answer for all keys, whatever their scopes.
     pub(crate) is_in_cluster: bool,
+    /// The slots of its shard ports. Until it has announced their number only the first is used, which every member has.
+    pub(crate) map: SlotMap,
     shard_port_base: u16,
 }
 
@@ -191,8 +194,8 @@ pub(crate) fn own_announcement(settings: &Settings, shards: u16) -> Announcement
     own.host.clone_from(&cluster.announce_host);
     own.shard_port_base = cluster.enabled.then(|| settings.announce_port_base());
     own.sentinel_port = Some(cluster.sentinel_port).filter(|port| *port != 0);
-    own.cluster_shards =
-        (settings.has_scopes() && cluster.enabled && cluster.forward).then_some(shards);
+    let serves_all_keys = !settings.has_scopes() || cluster.forward;
+    own.cluster_shards = (cluster.enabled && serves_all_keys).then_some(shards);
     own
 }
 
@@ -261,7 +264,8 @@ impl Group {
                 is_embedded: status.embedded & (1 << index) != 0,
                 is_removed: status.removed & (1 << index) != 0,
                 is_in_cluster: self.elects
-                    || (shards.is_some() && shards == self.own.cluster_shards),
+                    || (shards.is_some() && self.own.cluster_shards.is_some()),
+                map: SlotMap::new(shards.unwrap_or(1)),
                 shard_port_base: base.unwrap_or(usual_base),
             }
         });

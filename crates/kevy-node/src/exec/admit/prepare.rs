@@ -121,7 +121,7 @@ impl Shard {
     ) -> Result<Next, Unavailable> {
         let command = found.on_keys();
         let reach = self.plan(command, args);
-        if self.is_redirected(session) {
+        if self.decide_redirection(session) {
             return Ok(Next::Unlatched);
         }
         if self.shards() == 1

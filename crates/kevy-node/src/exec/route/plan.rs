@@ -18,8 +18,24 @@ impl Shard {
 
     /// Whether the planned command has one key, and came to the port of a shard that does not own it.
     #[inline]
-    pub(in crate::exec) fn is_redirected(&self, session: &Session) -> bool {
+    fn is_at_other_port(&self, session: &Session) -> bool {
         matches!((session.peer.door, self.exec.plan.keys()), (Door::Shard(door), [(_, owner)]) if door != *owner)
+    }
+
+    /// Decides whether the planned command is redirected. The answer is kept, because the master may change before the command runs.
+    #[inline]
+    pub(in crate::exec) fn decide_redirection(&mut self, session: &Session) -> bool {
+        if !self.is_at_other_port(session) {
+            return false;
+        }
+        self.exec.serves_all_slots = self.has_other_slots_than_master();
+        !self.exec.serves_all_slots
+    }
+
+    /// The answer of [`Shard::decide_redirection`].
+    #[inline]
+    pub(in crate::exec) fn is_redirected(&self, session: &Session) -> bool {
+        self.is_at_other_port(session) && !self.exec.serves_all_slots
     }
 
     /// The reply to a command that [`Shard::is_redirected`].

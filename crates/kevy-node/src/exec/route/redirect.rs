@@ -31,6 +31,13 @@ impl Shard {
         view.master().is_in_cluster.then_some(view)
     }
 
+    /// Whether clients route by the slots of a master with another number of shards. Every port then serves every slot.
+    #[cold]
+    pub(super) fn has_other_slots_than_master(&self) -> bool {
+        self.cluster_view()
+            .is_some_and(|view| view.master().map != view.own().map)
+    }
+
     /// Whether the session's port acts as a node of its own (`[cluster] node_local`).
     #[inline]
     pub(in crate::exec) fn is_node_local(&self, session: &Session) -> bool {
@@ -44,13 +51,15 @@ impl Shard {
 
     fn moved_within(&self, view: Option<&GroupView>, session: &Session, key: &[u8]) -> ErrorReply {
         let slot = slot_of(key);
-        let owner = self.env.map().owner(slot);
         let (host, port) = match view {
             Some(view) => {
                 let member = view.primary().unwrap_or(view.own());
-                (member.host.clone(), member.shard_port(owner))
+                (
+                    member.host.clone(),
+                    member.shard_port(member.map.owner(slot)),
+                )
             }
-            None => self.own_endpoint(owner, session),
+            None => self.own_endpoint(self.env.map().owner(slot), session),
         };
         let address = format!("{host}:{port}");
         ErrorReply::Moved { slot, address }

@@ -1,4 +1,5 @@
 //! The nodes that `CLUSTER` shows. Each shard of the primary is a master, and the same shard of each follower is its replica.
+//! A follower with more shards than the primary begins again at the first master.
 
 use super::super::{Answered, Outcome};
 use crate::base::Door;
@@ -6,6 +7,7 @@ use crate::clients::Session;
 use crate::group::MemberView;
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_config::MAX_SHARDS;
 use kevy_lua::sha1_digits;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -30,10 +32,10 @@ struct Range {
 }
 
 struct Topology {
-    /// By shard.
+    /// By shard of the master.
     ranges: Vec<Range>,
-    /// The shard whose node the client talks to: that of the port, or the one that accepted it.
-    own_shard: ShardId,
+    /// The range of the node that the client talks to: that of the port, or of the shard that accepted it.
+    own_range: ShardId,
     own_id: String,
 }
 
@@ -58,9 +60,13 @@ impl Topology {
             shard.env.settings().cluster.node_id.as_deref(),
         );
         let first_epoch = view.as_ref().map_or(0, |view| view.epoch());
-        let first_epoch = first_epoch.saturating_mul(shard.shards().into());
+        // The factor is fixed, so that a new primary with fewer shards has higher numbers too.
+        let first_epoch = first_epoch.saturating_mul(MAX_SHARDS.into());
+        let map = view
+            .as_ref()
+            .map_or(shard.env.map(), |view| view.master().map);
         let range = |id: ShardId| {
-            let node = |member: &MemberView, is_up| Node {
+            let node = |member: &MemberView, id, is_up| Node {
                 id: node_id(Some(member.id.as_str()), id),
                 host: member.host.clone(),
                 port: member.shard_port(id),
@@ -70,9 +76,12 @@ impl Topology {
                 let replicas = view
                     .replicas()
                     .filter(|member| member.is_in_cluster)
-                    .map(|member| node(member, member.is_up));
+                    .flat_map(|member| {
+                        let shards = (id.0..member.map.shards()).step_by(map.shards().into());
+                        shards.map(move |shard| node(member, ShardId(shard), member.is_up))
+                    });
                 (
-                    node(view.master(), view.primary().is_some()),
+                    node(view.master(), id, view.primary().is_some()),
                     replicas.collect(),
                 )
             } else {
@@ -89,7 +98,7 @@ impl Topology {
                 )
             };
             Range {
-                slots: shard.env.map().range(id),
+                slots: map.range(id),
                 config_epoch: first_epoch.saturating_add(u64::from(id.0) + 1),
                 master,
                 replicas,
@@ -101,8 +110,8 @@ impl Topology {
             shard.id()
         };
         Ok(Self {
-            ranges: shard.env.all_shards().map(range).collect(),
-            own_shard,
+            ranges: (0..map.shards()).map(ShardId).map(range).collect(),
+            own_range: ShardId(own_shard.0 % map.shards()),
             own_id: node_id(name, own_shard),
         })
     }
@@ -243,16 +252,16 @@ pub(super) fn info(
     reply: &mut BytesMut,
 ) -> Answered {
     let Topology {
-        ranges, own_shard, ..
+        ranges, own_range, ..
     } = Topology::new(shard, session)?;
-    let (own, size) = (&ranges[own_shard.index()], ranges.len());
+    let (own, size) = (&ranges[own_range.index()], ranges.len());
     let (state, ok, failed) = if own.master.is_up {
         ("ok", SLOTS, 0)
     } else {
         ("fail", 0, SLOTS)
     };
     let (known, current, mine) = (
-        size * own.nodes().count(),
+        ranges.iter().flat_map(Range::nodes).count(),
         ranges[size - 1].config_epoch,
         own.config_epoch,
     );
@@ -284,7 +293,7 @@ pub(super) fn my_shard_id(
     _: Args<'_>,
     reply: &mut BytesMut,
 ) -> Answered {
-    let own = Topology::new(shard, session)?.own_shard;
+    let own = Topology::new(shard, session)?.own_range;
     let id = numbered_id(0x7368_6172_6400_0000_0000_0000, own);
     Encoder::new(reply, session.client.version).bulk(id.as_bytes());
     Ok(Outcome::Replied)
