@@ -236,7 +236,7 @@ pub struct Persistence {
     pub appendfsync: AppendFsync,
     /// By how many percent of the last snapshot's size the log grows until the next snapshot; 0: never.
     pub auto_aof_rewrite_percentage: u32,
-    /// Below this size the log is left alone, in bytes, of all shards together.
+    /// Below this size the log is left alone, in bytes.
     pub auto_aof_rewrite_min_size: u64,
     /// When snapshots are due besides.
     pub save: Vec<SavePoint>,

@@ -34,8 +34,7 @@ pub struct Replication {
     pub role: ReplicationRole,
     /// 0: see [`Settings::replication_port_base`].
     pub listen_port_base: u16,
-    /// `host:port`, the port being that of the primary's shard 0, or `redis://host:port`; set if and only if the node is a replica. See
-    /// [`Settings::upstream_of`].
+    /// `host:port`, the port being the primary's `listen_port_base`, or `redis://host:port`; set if and only if the node is a replica.
     pub upstream: Option<String>,
     /// In bytes, all shards together.
     pub replication_buffer_size: u64,
@@ -68,7 +67,7 @@ impl Default for Replication {
 }
 
 impl Settings {
-    /// Shard `i` waits for replicas at this port + `i`, unless the node stands alone.
+    /// Replicas connect to this port, and readers of shard `i`'s view to this port + `i`, unless the node stands alone.
     pub fn replication_port_base(&self) -> u16 {
         match self.replication.listen_port_base {
             // What is resolved is in range if it is used.

@@ -185,7 +185,6 @@ mod tests {
                 "appendonly"
                     | "threads"
                     | "replica-read-only"
-                    | "replication-single-source"
                     | "replication-upstream"
                     | "cluster-node-id"
                     | "cluster-peers"

@@ -1,7 +1,6 @@
 //! What must hold between several settings. A setting with a fault of its own is not judged again here.
 
 use super::ReplicationRole;
-use super::replication::split;
 use super::sources::Draft;
 use core::ops::RangeInclusive;
 
@@ -110,18 +109,6 @@ impl Draft {
             );
         }
         let (is_replica, elects) = (role == ReplicationRole::Replica, self.settings.elects());
-        if self.settings.replication.single_source && (!is_replica || elects) {
-            let problem = if elects {
-                "[replication] single_source = true among the members of a cluster: any of them may become primary, and each has a stream for each shard"
-            } else {
-                "[replication] single_source = true on a node that is not a replica"
-            };
-            self.fault(
-                self.origin_of(&["replication-single-source"]),
-                problem.into(),
-                "give false, or role = \"replica\" and the upstream of an embedded writer",
-            );
-        }
         let names = ["replication-upstream", "replication-role"];
         // Among members the election or the scopes say who follows whom: a role is only a wish.
         let is_reader = is_replica && self.settings.has_scopes();
@@ -152,7 +139,6 @@ impl Draft {
             self.fault(self.origin_of(&names), problem, "switch aof on");
         }
         self.check_replication_ports();
-        self.check_upstream_ports();
     }
 
     fn check_replication_ports(&mut self) {
@@ -184,23 +170,6 @@ impl Draft {
         };
         let advice = format!("give another listen_port_base: the shards take {first} to {last}");
         self.fault(self.origin_of(&names), taken, advice);
-    }
-
-    fn check_upstream_ports(&mut self) {
-        let names = ["replication-upstream", "threads"];
-        let upstream = self.settings.replication.upstream.as_deref();
-        let Some((_, first)) = upstream.and_then(split) else {
-            return;
-        };
-        let is_one_stream = self.settings.replication.single_source;
-        let last = *self.ports_from(first.into()).end();
-        if !is_one_stream && last > u32::from(u16::MAX) {
-            self.fault(
-                self.origin_of(&names),
-                format!("[replication] upstream has its last shard on port {last}"),
-                "give the port of the primary's shard 0; it has as many threads",
-            );
-        }
     }
 
     /// One port for each shard.

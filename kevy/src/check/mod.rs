@@ -41,7 +41,7 @@ enum CheckError {
 pub(crate) struct Check {
     /// The data directory; no server may be using it
     dir: PathBuf,
-    /// Cut damaged logs before the damage, so that a server starts; what is cut is kept aside
+    /// Cut a damaged log before the damage, so that a server starts; what is cut is kept aside
     #[arg(long)]
     repair: bool,
 }
@@ -121,7 +121,11 @@ fn repair(
     let plan = block_on(plan_repair(disk, inspection, unix_ms))?;
     for (shard, reason) in &plan.refused {
         // Writing to a string does not fail.
-        let _ = writeln!(text, "not repaired: shard {shard}: {reason}");
+        let _ = writeln!(
+            text,
+            "not repaired: {}{reason}",
+            report::label(inspection, *shard)
+        );
     }
     let is_member = !plan.cuts.is_empty()
         && block_on(mark_incomplete(disk))
@@ -137,7 +141,7 @@ fn repair(
             .iter()
             .any(|shard| shard.shard == cut.shard && !shard.is_whole());
         if is_damaged || cut.lost_bytes > 0 {
-            text.push_str(&report::describe_cut(cut));
+            text.push_str(&report::describe_cut(inspection, cut));
         }
     }
     if !is_member && !plan.later_snapshots.is_empty() {

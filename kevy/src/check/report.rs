@@ -13,12 +13,14 @@ const NAMED_TRANSACTIONS: usize = 20;
 /// Everything that was found. Writing to a string does not fail, so that results are not looked at.
 pub(super) fn describe(inspection: &Inspection) -> String {
     let layout = inspection.layout;
-    let mut text = format!(
-        "layout: generation {}, shards {}\n",
-        layout.generation, layout.shards
-    );
+    let logs = match layout.shards {
+        1 => "one log".into(),
+        shards => format!("logs of {shards} shards; the next start converts them to one log"),
+    };
+    let mut text = format!("layout: generation {}, {logs}\n", layout.generation);
     for shard in &inspection.shards {
-        describe_shard(&mut text, shard);
+        text.push_str(&label(inspection, shard.shard));
+        describe_log(&mut text, shard);
     }
     if inspection.is_whole() {
         describe_transactions(&mut text, inspection);
@@ -39,17 +41,25 @@ pub(super) fn verdict(inspection: &Inspection, wants_repair: bool) -> &'static s
         }
         (true, _) => "whole\n",
         (false, false) => {
-            "DAMAGED: the server will not start. Restore from a backup, or run --repair to truncate the logs \
+            "DAMAGED: the server will not start. Restore from a backup, or run --repair to truncate the log \
              before the damage\n"
         }
         (false, true) => "DAMAGED: the server will not start. Restore from a backup\n",
     }
 }
 
-fn describe_shard(text: &mut String, shard: &ShardInspection) {
+/// What lines about a shard's log begin with. Only directories of earlier releases have more than one log.
+pub(super) fn label(inspection: &Inspection, shard: ShardId) -> String {
+    match inspection.layout.shards {
+        1 => String::new(),
+        _ => format!("shard {shard}: "),
+    }
+}
+
+fn describe_log(text: &mut String, shard: &ShardInspection) {
     let _ = match &shard.manifest {
-        Ok(manifest) => writeln!(text, "shard {}: {}", shard.shard, contents(manifest)),
-        Err(fault) => writeln!(text, "shard {}: DAMAGED: {fault}", shard.shard),
+        Ok(manifest) => writeln!(text, "{}", contents(manifest)),
+        Err(fault) => writeln!(text, "DAMAGED: {fault}"),
     };
     for file in &shard.files {
         describe_file(text, file);
@@ -149,17 +159,24 @@ fn kind_of(leftover: Leftover) -> &'static str {
     match leftover {
         Leftover::TornTail => "a torn tail truncated by an earlier start; not needed",
         Leftover::DamagedPart => "data truncated by a repair; not needed",
-        Leftover::EarlierGeneration => "the data from before the shard count changed; not needed",
+        Leftover::EarlierGeneration => {
+            "the data from before the directory was converted; not needed"
+        }
         Leftover::Unfinished => "unfinished work; the next start removes it",
     }
 }
 
 /// What a repair has done.
-pub(super) fn describe_cut(cut: &Cut) -> String {
+pub(super) fn describe_cut(inspection: &Inspection, cut: &Cut) -> String {
     let mut text = format!(
-        "repaired: shard {}: the log now ends with byte {} of segment {}. Lost: {} bytes, of which {} frames with {} \
+        "repaired: {}the log now ends with byte {} of segment {}. Lost: {} bytes, of which {} frames with {} \
          entries could be read\n",
-        cut.shard, cut.offset, cut.segment, cut.lost_bytes, cut.lost.frames, cut.lost.entries
+        label(inspection, cut.shard),
+        cut.offset,
+        cut.segment,
+        cut.lost_bytes,
+        cut.lost.frames,
+        cut.lost.entries
     );
     for copy in &cut.copies {
         let _ = writeln!(

@@ -91,7 +91,7 @@ pub(super) fn load_redis_files(
         (Contents::Data, _) | (_, None) => return Ok(None),
         (Contents::Orphans, Some(source)) => {
             return Err(refusal(format!(
-                "it holds files of shards but no kevy.layout: restore that from a backup, or remove them to load {}",
+                "it holds log or snapshot files but no kevy.layout: restore that from a backup, or remove them to load {}",
                 source.display()
             )));
         }
@@ -181,7 +181,7 @@ pub(super) fn load(settings: &Settings, source: PathBuf) -> Result<Option<Preloa
     let import = Import {
         source,
         dir: PathBuf::from(&settings.server.dir),
-        threads: Some(settings.server.threads),
+        threads: None,
         database: None,
         skip_unsupported: false,
     };

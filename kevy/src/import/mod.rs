@@ -50,7 +50,7 @@ pub(crate) struct Import {
     /// The data directory to make; it must be empty, not exist, or be the one that holds the source
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Number of shards to lay the directory out for [default: one per usable core]
+    /// Has no effect: a server opens the directory with any number of threads
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_SHARDS)))]
     threads: Option<u16>,
     /// Take the keys of this database only, as database 0 [default: all databases, under their numbers]

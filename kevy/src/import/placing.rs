@@ -1,4 +1,4 @@
-//! Keys on their way into the data directory: each is written to the snapshot of its shard, and then forgotten.
+//! Keys on their way into the data directory: each is written to the snapshot, and then forgotten.
 //!
 //! What is remembered is a fingerprint of each key, 16 bytes: an RDB file that holds a key twice is damaged, and must not
 //! become a directory that no server accepts.

@@ -19,7 +19,7 @@ pub(super) enum Contents {
     NoData,
     /// What an import left that did not end.
     Interrupted,
-    /// Files of shards without a layout.
+    /// Log or snapshot files without a layout.
     Orphans,
     /// A data directory.
     Data,

@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// Settings that are each server's own, and second names of others.
-const NOT_COMPARED: &str = "port bind unixsocket dir metrics-listen cluster-node-id cluster-port-base cluster-announce-host \
+const NOT_COMPARED: &str = "port bind threads accept-shards unixsocket dir metrics-listen cluster-node-id cluster-port-base cluster-announce-host \
     cluster-announce-port-base cluster-elect-port-base cluster-sentinel-port replication-role replication-listen-port-base \
     replication-upstream replica-priority replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
 const PEERS: &str = "cluster-peers";
@@ -161,11 +161,12 @@ impl Report {
                 );
             }
         }
-        let elects = infos(answers).any(|(_, info)| info.text("election_role").is_some());
-        if elects && self.differences.contains_key("threads") {
+        for names in infos(answers).filter_map(|(_, info)| filled(info, "election_outdated")) {
             self.add(
-                "members with different shard counts ignore each other".into(),
-                "One without data adopts the group's count. Stop those whose data you do not want, run `kevy reset` on their directories, and start them",
+                format!(
+                    "members of an earlier release ({names}) and upgraded members ignore each other"
+                ),
+                "Stop those members, and start this version on their directories",
             );
         }
     }

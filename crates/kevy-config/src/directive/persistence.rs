@@ -48,7 +48,7 @@ pub(super) static ROWS: [Directive; 5] = [
             max: I64_MAX as u64,
             field: plain!(persistence.auto_aof_rewrite_min_size),
         },
-        about: "The minimum size of the log, over all shards, for an automatic snapshot.",
+        about: "The minimum size of the log for an automatic snapshot.",
         ..ROW
     },
     Directive {

@@ -28,7 +28,7 @@ pub(super) static ROWS: [Directive; 10] = [
             field: number!(replication.listen_port_base: u16),
         },
         live: Live::Fixed(RESTART),
-        about: "Replicas connect to this port + i for shard i, at the addresses of bind. 0: port + 10000.",
+        about: "Replicas connect to this port, at the addresses of bind. Other programs read shard i's part of the stream at this port + i. 0: port + 10000.",
         ..ROW
     },
     Directive {
@@ -132,7 +132,7 @@ pub(super) static ROWS: [Directive; 10] = [
         name: "replication-single-source",
         kind: Kind::Switch(plain!(replication.single_source)),
         live: Live::Fixed(RESTART),
-        about: "A replica reads one stream from upstream instead of one for each shard. Use it to follow an embedded writer or a primary with one thread; the replica may have any number of threads.",
+        about: "Has no effect: every replica reads one stream, whatever its number of threads.",
         ..ROW
     },
 ];

@@ -83,7 +83,7 @@ pub(super) static ROWS: [Directive; 19] = [
             field: number!(server.threads: u16),
         },
         live: Live::Fixed(RESTART),
-        about: "Number of shards, each a thread for one core. 0: one per usable core (CPU affinity and cgroup limits respected). Members and replicas use the count of their group.",
+        about: "Number of shards, each a thread for one core. 0: one per usable core (CPU affinity and cgroup limits respected). It may change at any restart, and differ between a primary, its replicas and members.",
         ..ROW
     },
     Directive {

@@ -202,7 +202,7 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
                 write: |startup, bytes| startup.scrub_rate = bytes,
             },
         },
-        about: "How many bytes per second are read back from the log and the snapshots to find damage, over all shards. 0: none.",
+        about: "How many bytes per second are read back from the log and the snapshots to find damage. 0: none.",
         ..blank()
     },
     Directive {

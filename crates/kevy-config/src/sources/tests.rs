@@ -305,11 +305,6 @@ fn a_primary_and_its_replica_are_read_from_the_file() {
 
 const REPLICATION_FAULTS: [(&str, &str); 14] = [
     (
-        "single_source = true",
-        "2: [replication] single_source = true on a node that is not a replica; \
-         give false, or role = \"replica\" and the upstream of an embedded writer",
-    ),
-    (
         "replica_read_only = false",
         "2: [replication] replica_read_only = false: kevy's replicas are always read-only; give true",
     ),
@@ -332,11 +327,6 @@ const REPLICATION_FAULTS: [(&str, &str); 14] = [
         "role = 'replica'\nupstream = 'a'",
         "3: [replication] upstream cannot be \"a\": not host:port; give host:port, \
          the port being listen_port_base of the primary, or redis://host:port with the port of its clients; only if role is replica",
-    ),
-    (
-        "role = 'replica'\nupstream = 'a:65533'",
-        "3: [replication] upstream has its last shard on port 65536; \
-         give the port of the primary's shard 0; it has as many threads",
     ),
     (
         "role = 'primary'\n[persistence]\naof = false",

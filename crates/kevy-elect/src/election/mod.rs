@@ -446,6 +446,15 @@ impl Election {
         down.map(|index| self.id_of(index))
     }
 
+    /// The members that are ignored because they last reported another number of positions.
+    #[doc(hidden)]
+    pub fn mismatched(&self) -> impl Iterator<Item = NodeId> {
+        let found = self
+            .others()
+            .filter(|index| self.peers[*index].mismatched.is_some());
+        found.map(|index| self.id_of(index))
+    }
+
     /// Where a member's shard 0 streams its log, as it said last.
     pub fn stream_port(&self, id: &NodeId) -> Option<u16> {
         let index = self.config.0.membership.index_of(id)?;

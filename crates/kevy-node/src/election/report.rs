@@ -67,6 +67,7 @@ impl Elector {
         };
         let (primary, members) = (election.primary(), election.quorum().members());
         let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
+        let outdated: Vec<_> = election.mismatched().map(|id| id.to_string()).collect();
         let has_lease = election.may_acknowledge(env.now().monotonic);
         let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
         let mut fields = vec![
@@ -83,6 +84,7 @@ impl Elector {
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
+            ("election_outdated", outdated.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
             (
                 "election_awaits_primary",

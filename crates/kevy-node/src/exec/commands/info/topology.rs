@@ -25,8 +25,13 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
     );
     // Only the kernel knows when it writes back.
     let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
+    // The shards share one log, on which shard 0 reports.
+    let log = total
+        .summaries
+        .first()
+        .and_then(|of| Some((of.persistence.as_ref()?, of.stats.sync_lag)));
     for (index, summary) in total.summaries.iter().enumerate() {
-        let (stats, log) = (&summary.stats, summary.persistence.as_ref());
+        let stats = &summary.stats;
         let fields = [
             ("busy_usec", stats.busy.as_micros() as u64),
             ("longest_turn_usec", stats.longest_turn.as_micros() as u64),
@@ -37,8 +42,8 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
             ("keys", summary.keys as u64),
             ("dataset_bytes", summary.keyspace_bytes as u64),
         ];
-        let of_log = log.filter(|_| syncs).map(|log| {
-            let lag = stats.sync_lag.as_millis() as u64;
+        let of_log = log.filter(|_| syncs).map(|(log, lag)| {
+            let lag = lag.as_millis() as u64;
             [("unsynced_bytes", log.held_bytes), ("sync_lag_ms", lag)]
         });
         let fields = fields.into_iter().chain(of_log.into_iter().flatten());
