@@ -18,9 +18,10 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Members, `a` and the following letters, on as many shards each.
+/// Members, `a` and the following letters.
 #[derive(Debug)]
 pub struct Members {
+    /// For how many shards each member has ports.
     shards: u16,
     /// More of `[cluster]`.
     cluster: String,
@@ -79,12 +80,15 @@ impl Members {
         members.start_all()
     }
 
-    /// Members that are not started yet, with ports for `shards` shards each.
+    /// Members that are not started yet. Unless `shards` is 1, `b` has one shard more than that and `c` one less.
     pub fn new(count: usize, shards: u16, config: &str) -> Self {
-        let member = |_| Member {
+        let spread = u16::from(shards > 1);
+        let threads = [shards, shards + spread, shards - spread];
+        let shards = shards + spread;
+        let member = |index: usize| Member {
             ports: ports::free_ports(STREAMS + 2 * shards + 1),
             directory: TempDir::new().expect("a temporary directory"),
-            threads: shards,
+            threads: threads[index % threads.len()],
             process: None,
         };
         Self {
@@ -144,6 +148,11 @@ impl Members {
     pub fn set_threads(&mut self, index: usize, threads: u16) {
         assert!(threads <= self.shards, "it has too few ports");
         self.all[index].threads = threads;
+    }
+
+    /// A member's `threads`.
+    pub fn threads(&self, index: usize) -> u16 {
+        self.all[index].threads
     }
 
     /// Sets another build of kevy for the next start of each member.
@@ -311,7 +320,7 @@ impl Members {
         self.all[index].ports.at(CLIENTS)
     }
 
-    /// Where a member's election listens, and where its shards stream their logs.
+    /// Where a member's election listens, and its replication ports. Replicas use the first.
     pub fn inner_ports(&self, index: usize) -> (u16, Vec<u16>) {
         let ports = &self.all[index].ports;
         let streams = (0..self.shards).map(|shard| ports.at(STREAMS + shard));

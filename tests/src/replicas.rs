@@ -12,6 +12,9 @@ use crate::process::{self, LIMIT, Signal};
 use crate::reply::Reply;
 use crate::server::{Server, Spec};
 
+/// The most that [`Node::set_threads`] takes.
+const MOST_THREADS: u16 = 4;
+
 /// A kevy that replicates. It may be down for a while: its replication ports stay its own, and so do its files.
 #[derive(Debug)]
 pub struct Node {
@@ -33,12 +36,12 @@ impl Node {
         Self::start(threads, config.into())
     }
 
-    /// Starts a replica of `primary`; `config` as for [`Node::primary`].
+    /// Starts a replica of `primary` with another number of shards; `config` as for [`Node::primary`].
     pub fn replica_of(primary: &Self, config: &str) -> Self {
-        Self::replica(primary.threads, primary.port_base(), config)
+        Self::replica(primary.threads % 3 + 1, primary.port_base(), config)
     }
 
-    /// Starts a replica of whoever listens at `port_base` and behind it.
+    /// Starts a replica of whoever listens at `port_base`.
     pub fn replica(threads: u16, port_base: u16, config: &str) -> Self {
         let role = format!("role = \"replica\"\nupstream = \"127.0.0.1:{port_base}\"\n{config}");
         Self::start(threads, role)
@@ -48,7 +51,7 @@ impl Node {
         let mut node = Self {
             threads,
             config,
-            ports: ports::free_ports(threads),
+            ports: ports::free_ports(threads.max(MOST_THREADS)),
             running: None,
             resting: Some(TempDir::new().expect("a temporary directory")),
         };
@@ -68,6 +71,12 @@ impl Node {
         fs::write(&path, config).expect("the directory is writable");
         let spec = Spec::threads(self.threads).durable();
         self.running = Some(spec.arg("--config").arg(path).start_in(directory));
+    }
+
+    /// Sets `threads` for its next start.
+    pub fn set_threads(&mut self, threads: u16) {
+        assert!(threads <= MOST_THREADS, "it has too few ports");
+        self.threads = threads;
     }
 
     /// Kills it (`SIGKILL`) and waits for its end.
@@ -102,7 +111,7 @@ impl Node {
         self.running.as_ref().expect("a running node").port()
     }
 
-    /// Where the replicas of its shard 0 connect.
+    /// Where its replicas connect. The views of its shards are at this port and the following ones.
     pub fn port_base(&self) -> u16 {
         self.ports.first()
     }

@@ -26,6 +26,8 @@ pub struct Spec {
     threads: u16,
     is_durable: bool,
     ulimit: Option<String>,
+    /// In place of the binary under test.
+    binary: Option<PathBuf>,
     arguments: Vec<OsString>,
 }
 
@@ -36,6 +38,7 @@ impl Spec {
             threads,
             is_durable: false,
             ulimit: None,
+            binary: None,
             arguments: Vec::new(),
         }
     }
@@ -62,6 +65,13 @@ impl Spec {
     #[must_use]
     pub fn ulimit(mut self, options: &str) -> Self {
         self.ulimit = Some(options.to_owned());
+        self
+    }
+
+    /// Runs another build of kevy.
+    #[must_use]
+    pub fn binary(mut self, path: PathBuf) -> Self {
+        self.binary = Some(path);
         self
     }
 
@@ -138,10 +148,12 @@ impl Spec {
     }
 
     fn kevy_command(&self, port: u16, directory: &Path) -> Command {
-        let mut command = self.ulimit.as_ref().map_or_else(bare_kevy, |options| {
+        let binary = self.binary.as_deref().unwrap_or_else(|| binary::kevy());
+        let bare = || without_settings(Command::new(binary));
+        let mut command = self.ulimit.as_ref().map_or_else(bare, |options| {
             let mut shell = without_settings(Command::new("sh"));
             let script = format!("ulimit {options} && exec \"$0\" \"$@\"");
-            shell.args(["-c", &script]).arg(binary::kevy());
+            shell.args(["-c", &script]).arg(binary);
             shell
         });
         command

@@ -4,6 +4,7 @@
 //!
 //! The same, at every byte, is tested without a process in `kevy_node::log`.
 
+use kevy_tests::binary::repository;
 use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Ended, Spec, run_kevy};
@@ -18,7 +19,7 @@ const KEYS: usize = 40;
 const SEGMENT_HEADER: usize = 64;
 const FRAME_HEADER: usize = 32;
 /// The segment of the first run: the one before it was made with the directory and is empty.
-const SEGMENT: u64 = 2;
+const SEGMENT: &str = "1.shard-0.2.log";
 
 fn key(number: usize) -> String {
     format!("key:{number:04};")
@@ -33,9 +34,6 @@ fn written(shards: u16) -> TempDir {
     let server = durable(shards).start();
     let mut connection = server.connect();
     assert_eq!(connection.run("CONFIG SET appendfsync always"), Reply::ok());
-    // So that every key follows a write of shard 0.
-    let first = &key_on_each_shard("first:", shards)[0];
-    assert_eq!(connection.run(&format!("SET {first} 1")), Reply::ok());
     for number in 0..KEYS {
         let reply = connection.run(&format!("SET {} {number}", key(number)));
         assert_eq!(reply, Reply::ok());
@@ -51,10 +49,6 @@ fn copy(directory: &Path) -> TempDir {
         fs::copy(&from, to.path().join(name)).expect("it can be copied");
     }
     to
-}
-
-fn segment(shard: u16) -> String {
-    format!("1.shard-{shard}.{SEGMENT}.log")
 }
 
 fn change(directory: &Path, file: &str, how: impl FnOnce(&mut Vec<u8>)) {
@@ -86,9 +80,9 @@ fn names_in(bytes: &[u8]) -> BTreeSet<usize> {
     (0..KEYS).filter(is_in).collect()
 }
 
-/// The keys that are left if the log of shard 0 ends at `offset`: those written before the first lost one.
+/// The keys that are left if the log ends at `offset`: those written before the first lost one.
 fn left(directory: &Path, offset: usize) -> BTreeSet<usize> {
-    let bytes = fs::read(directory.join(segment(0))).expect("the segment");
+    let bytes = fs::read(directory.join(SEGMENT)).expect("the segment");
     let lost = names_in(&bytes[offset..]);
     (0..KEYS)
         .take_while(|number| offset > 0 && !lost.contains(number))
@@ -130,7 +124,7 @@ fn file_names(directory: &Path, part: &str) -> Vec<String> {
     names.filter(|name| name.contains(part)).collect()
 }
 
-/// Damage to what was durable, at `offset` of a file of shard 0: the server says so, and a repair leaves `expected`.
+/// Damage to what was durable, at `offset` of a file: the server says so, and a repair leaves `expected`.
 fn check_damage(
     shards: u16,
     directory: TempDir,
@@ -146,7 +140,7 @@ fn check_damage(
         &["DAMAGED", file, words],
     );
     let repaired = check(directory.path(), true);
-    assert_ended(&repaired, 0, &["repaired: shard 0", "Lost: "]);
+    assert_ended(&repaired, 0, &["repaired: the log now ends", "Lost: "]);
     let kept = file_names(directory.path(), ".damaged-");
     let again = check(directory.path(), true);
     assert_ended(&again, 0, &["whole"]);
@@ -160,7 +154,7 @@ fn check_damage(
 fn damage_to_what_was_durable_is_refused_shown_and_cut() {
     for shards in [1, 4] {
         let whole = written(shards);
-        let bytes = fs::read(whole.path().join(segment(0))).expect("the segment");
+        let bytes = fs::read(whole.path().join(SEGMENT)).expect("the segment");
         let starts = frames(&bytes);
         let middle = starts[starts.len() / 2];
         for (byte, offset) in [
@@ -175,25 +169,25 @@ fn damage_to_what_was_durable_is_refused_shown_and_cut() {
             ),
         ] {
             let damaged = copy(whole.path());
-            change(damaged.path(), &segment(0), |bytes| bytes[byte] ^= 0x10);
+            change(damaged.path(), SEGMENT, |bytes| bytes[byte] ^= 0x10);
             let expected = left(whole.path(), offset);
             let words = format!("byte {offset}: ");
-            check_damage(shards, damaged, &segment(0), &words, &expected);
+            check_damage(shards, damaged, SEGMENT, &words, &expected);
         }
         let spliced = copy(whole.path());
         let at = middle + FRAME_HEADER;
-        change(spliced.path(), &segment(0), |bytes| {
+        change(spliced.path(), SEGMENT, |bytes| {
             bytes[at..at + 8].copy_from_slice(b"8 bytes!");
         });
         let words = format!("byte {middle}: ");
         let expected = left(whole.path(), middle);
-        check_damage(shards, spliced, &segment(0), &words, &expected);
+        check_damage(shards, spliced, SEGMENT, &words, &expected);
     }
 }
 
 /// What a crash may leave: the server starts, and keeps aside what it cuts.
 fn check_torn(shards: u16, directory: TempDir, offset: usize, expected: &BTreeSet<usize>) {
-    let bytes = fs::read(directory.path().join(segment(0))).expect("the segment");
+    let bytes = fs::read(directory.path().join(SEGMENT)).expect("the segment");
     let words = format!(
         "torn tail of {} bytes at byte {offset}",
         bytes.len() - offset
@@ -216,7 +210,7 @@ type Way<'a> = &'a dyn Fn(&mut Vec<u8>);
 fn a_torn_tail_is_cut_and_kept_aside() {
     for shards in [1, 4] {
         let whole = written(shards);
-        let bytes = fs::read(whole.path().join(segment(0))).expect("the segment");
+        let bytes = fs::read(whole.path().join(SEGMENT)).expect("the segment");
         let starts = frames(&bytes);
         let (last, before) = (starts[starts.len() - 1], starts[starts.len() - 2]);
         let ways: [(usize, Way<'_>); 8] = [
@@ -231,12 +225,12 @@ fn a_torn_tail_is_cut_and_kept_aside() {
         ];
         for (offset, how) in ways {
             let torn = copy(whole.path());
-            change(torn.path(), &segment(0), how);
+            change(torn.path(), SEGMENT, how);
             check_torn(shards, torn, offset, &left(whole.path(), offset));
         }
         // What grew in the middle of the last segment leaves nothing behind it where it says it is.
         let grown = copy(whole.path());
-        change(grown.path(), &segment(0), |bytes| {
+        change(grown.path(), SEGMENT, |bytes| {
             bytes.splice(before..before, *b"8 bytes!");
         });
         check_torn(shards, grown, before, &left(whole.path(), before));
@@ -248,9 +242,9 @@ fn missing_files_are_named() {
     for shards in [1, 4] {
         let whole = written(shards);
         let directory = copy(whole.path());
-        fs::remove_file(directory.path().join(segment(0))).expect("it was there");
+        fs::remove_file(directory.path().join(SEGMENT)).expect("it was there");
         let expected = left(whole.path(), 0);
-        check_damage(shards, directory, &segment(0), "missing", &expected);
+        check_damage(shards, directory, SEGMENT, "missing", &expected);
 
         let directory = copy(whole.path());
         let manifest = "1.shard-0.manifest";
@@ -258,11 +252,7 @@ fn missing_files_are_named() {
         let words = [manifest, "is missing"];
         assert_ended(&durable(shards).end_in(directory.path()), 1, &words);
         assert_ended(&check(directory.path(), false), 1, &words);
-        assert_ended(
-            &check(directory.path(), true),
-            1,
-            &["not repaired: shard 0"],
-        );
+        assert_ended(&check(directory.path(), true), 1, &["not repaired: "]);
 
         let directory = copy(whole.path());
         let layout = "kevy.layout";
@@ -320,23 +310,49 @@ fn a_damaged_snapshot_is_refused_and_left_alone() {
     }
 }
 
+/// A directory of a release that kept a log for each of its two shards.
+fn released() -> TempDir {
+    copy(&repository().join("tests/data/format-3"))
+}
+
 #[test]
-fn another_shards_file_is_not_taken_for_ones_own() {
-    let whole = written(4);
-    let directory = copy(whole.path());
-    let (from, to) = (segment(1), segment(0));
-    fs::rename(directory.path().join(from), directory.path().join(&to)).expect("it is there");
+fn another_shards_file_in_a_released_directory_is_refused() {
+    let (directory, to) = (released(), "1.shard-0.3.log");
+    fs::copy(
+        directory.path().join("1.shard-1.3.log"),
+        directory.path().join(to),
+    )
+    .expect("it is there");
     let words = [
-        to.as_str(),
+        to,
         "byte 0: the file does not match the manifest",
-        "of shard 1 of 4",
+        "of shard 1 of 2",
     ];
     assert_ended(&durable(4).end_in(directory.path()), 1, &words);
     assert_ended(&check(directory.path(), false), 1, &words);
 }
 
 #[test]
-fn transactions_whose_parts_were_cut_are_judged_at_the_next_start() {
+fn half_a_transaction_in_a_released_directory_is_shown_and_not_converted() {
+    let directory = released();
+    change(directory.path(), "1.shard-0.3.log", |bytes| {
+        let at = bytes.windows(5).position(|window| window == b"pair:");
+        bytes.truncate(at.expect("a key of the transaction"));
+    });
+    let words = [
+        "converts them to one log",
+        "shard 1: ",
+        "incomplete",
+        "dropped at the next start",
+    ];
+    assert_ended(&check(directory.path(), false), 0, &words);
+    let server = durable(4).start_in(directory);
+    assert_eq!(server.connect().run("KEYS pair:*").items(), []);
+    assert_eq!(server.connect().run("GET after").text(), "snapshot");
+}
+
+#[test]
+fn a_torn_transaction_is_dropped_on_all_shards() {
     let directory = written(4);
     let server = durable(4).start_in(directory);
     let mut connection = server.connect();
@@ -354,10 +370,7 @@ fn transactions_whose_parts_were_cut_are_judged_at_the_next_start() {
     assert_ended(
         &check(directory.path(), false),
         0,
-        &[
-            "one is incomplete",
-            "3 entries of its time and later are dropped",
-        ],
+        &["torn tail of 10 bytes"],
     );
     let server = durable(4).start_in(directory);
     let mut connection = server.connect();
@@ -377,18 +390,12 @@ fn a_repair_leaves_no_half_transaction_and_no_later_write() {
     ] {
         assert_eq!(connection.run(&request), Reply::ok());
     }
-    // The next run settles the transactions.
     let (_, directory) = found(4, server.stop(Signal::TERM).1);
     change(directory.path(), "1.shard-0.3.log", |bytes| {
         let at = bytes.windows(7).position(|window| window == b"damaged");
         bytes[at.expect("the value")] ^= 1;
     });
-    let words = [
-        "repaired: shard 0",
-        "repaired: shard 1",
-        "repaired: shard 2",
-        "repaired: shard 3",
-    ];
+    let words = ["repaired: the log now ends"];
     assert_ended(&check(directory.path(), true), 0, &words);
     let report = check(directory.path(), false).stdout;
     assert!(!report.contains("dropped"), "{report}");
@@ -424,7 +431,7 @@ fn after_a_clean_stop_every_changed_byte_is_damage() {
         connection.run(&format!("SET {} {number}", key(number)));
     }
     let (_, directory) = server.stop(Signal::TERM);
-    let bytes = fs::read(directory.path().join(segment(0))).expect("the segment");
+    let bytes = fs::read(directory.path().join(SEGMENT)).expect("the segment");
     let frames = frames(&bytes);
     let mut spans = frames.iter().zip(frames.iter().skip(1));
     let (first, _) = spans
@@ -432,8 +439,8 @@ fn after_a_clean_stop_every_changed_byte_is_damage() {
         .expect("a frame with keys");
     let damaged = copy(directory.path());
     let at = first + FRAME_HEADER + 1;
-    change(damaged.path(), &segment(0), |bytes| bytes[at] ^= 1);
+    change(damaged.path(), SEGMENT, |bytes| bytes[at] ^= 1);
     let ended = durable(1).end_in(damaged.path());
     assert_eq!(ended.code, Some(1));
-    assert!(ended.stderr.contains(&segment(0)), "{}", ended.stderr);
+    assert!(ended.stderr.contains(SEGMENT), "{}", ended.stderr);
 }

@@ -337,3 +337,31 @@ fn a_full_disk_refuses_writes_and_nothing_else_until_there_is_room_again() {
     );
     assert_eq!(connection.run("STRLEN big"), Reply::Integer(3000));
 }
+
+#[test]
+fn another_number_of_shards_rewrites_no_file() {
+    let (mut server, before) = filled(4);
+    assert_eq!(server.connect().run("SAVE"), Reply::ok());
+    for threads in [1, 3] {
+        let (_, directory) = server.stop(Signal::TERM);
+        let entries = directory.path().read_dir().unwrap().flatten();
+        let files: Vec<_> = entries
+            .map(|entry| entry.path())
+            .filter(|path| {
+                path.extension()
+                    .is_some_and(|end| end == "log" || end == "snapshot" || end == "layout")
+            })
+            .map(|path| (std::fs::read(&path).unwrap(), path))
+            .collect();
+        assert!(files.len() >= 3);
+        server = start(threads, directory);
+        compare(&state(&mut server.connect()), &before, threads);
+        for (bytes, path) in files {
+            assert!(
+                std::fs::read(&path).ok() == Some(bytes),
+                "{}",
+                path.display()
+            );
+        }
+    }
+}

@@ -80,13 +80,12 @@ fn through_proxies(viewer: usize, seen: usize) -> Ipv4Addr {
 }
 
 #[test]
-fn a_member_that_misses_one_stream_shows_none_of_the_writes_and_is_not_elected() {
+fn a_member_that_misses_the_stream_shows_none_of_the_writes_and_is_not_elected() {
     let mut members = Members::start_at(3, 2, "", through_proxies);
     let (election, streams) = members.inner_ports(0);
     let proxies = |viewer| {
         let host = through_proxies(viewer, 0);
-        let streams = streams.iter().map(|port| Proxy::at(host, *port));
-        (Proxy::at(host, election), streams.collect::<Vec<_>>())
+        (Proxy::at(host, election), Proxy::at(host, streams[0]))
     };
     let ((_of_b, to_b), _of_c) = (proxies(1), proxies(2));
     let primary = members.primary();
@@ -99,8 +98,8 @@ fn a_member_that_misses_one_stream_shows_none_of_the_writes_and_is_not_elected()
     assert_eq!(members.primary_but(primary.max(1)), 0);
     await_follower(&members, 1);
     await_follower(&members, 2);
-    // From now on b hears nothing of shard 1.
-    to_b[1].mute(true, false);
+    // From now on b hears heartbeats, but nothing of the stream.
+    to_b.mute(true, false);
 
     let mut client = members.connect(0);
     let names: Vec<String> = (0..200).map(|n| format!("key:{n}")).collect();
@@ -192,12 +191,12 @@ fn i19_an_empty_member_erases_nobody() {
 }
 
 #[test]
-fn each_epoch_opens_with_one_entry_on_each_shard() {
+fn each_epoch_opens_with_one_entry() {
     for shards in [1, 2] {
         let mut members = Members::start(1, shards, &safe(1));
         for epoch in 1..=2 {
             members.write(members.primary(), "SET a 1");
-            let entries = (epoch * (shards + 1)).to_string();
+            let entries = (epoch * 2).to_string();
             let is_there = || {
                 members
                     .info(0, "master_repl_offset")

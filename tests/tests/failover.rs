@@ -156,6 +156,7 @@ fn slow_commands_depose_no_scope_writer() {
 #[test]
 fn other_shards_acknowledge_writes_while_shard_0_is_busy() {
     let mut members = Members::new(3, 2, "");
+    (0..3).for_each(|index| members.set_threads(index, 2));
     members.open_all_ports();
     let members = members.start_all();
     members.write_everywhere("SET first 1");
@@ -191,6 +192,7 @@ fn count_until_refused(mut client: Connection, key: &str) -> (i64, Option<Reply>
 #[test]
 fn writes_wait_for_a_hand_over_and_then_get_what_their_clients_act_on() {
     let mut members = Members::new(3, 2, SYNCHRONOUS);
+    (0..3).for_each(|index| members.set_threads(index, 2));
     members.open_all_ports();
     let members = members.start_all();
     members.write_everywhere("SET first 1");

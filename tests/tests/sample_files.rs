@@ -18,7 +18,7 @@ const SHARDS: u16 = 2;
 const CONTENTS: &str = "contents.txt";
 
 /// The format that is written.
-const FORMAT: u32 = 4;
+const FORMAT: u32 = 5;
 /// The databases that its sample uses beside 0.
 const DATABASES: [u32; 2] = [3, 7];
 
@@ -137,6 +137,10 @@ fn derive(connection: &mut Connection) {
         "PFMERGE {d}merged {d}hll",
         "COPY {d}zset {d}copy",
         "COPY {d}set {d}set DB 3",
+        // `{b}` is on the other shard.
+        "COPY {d}zset {b}copy",
+        "ZUNIONSTORE {b}zunion 2 {b}copy {d}set",
+        "RENAME {b}copy {d}renamed",
     ] {
         run(connection, line);
     }
@@ -169,10 +173,15 @@ fn files_of_format_3_are_read() {
 
 #[test]
 fn files_of_format_4_are_read() {
+    read(4);
+}
+
+#[test]
+fn files_of_format_5_are_read() {
     if std::env::var_os("KEVY_BLESS").is_some() {
         make(&samples(FORMAT));
     }
-    read(4);
+    read(5);
 }
 
 /// Written under `allkeys-lfu`, after 20 reads of one key with `lfu-log-factor 0`.
@@ -214,15 +223,20 @@ fn times_of_consumers_in_format_3_are_read() {
 fn read(format: u32) {
     let expected = fs::read_to_string(samples(format).join(CONTENTS)).expect("the sample");
     assert!(expected.lines().count() > 20, "a sample of every type");
-    // As many shards as it was written by, and others: then the keys are placed anew.
-    for threads in [SHARDS, 3] {
-        let directory = TempDir::new().expect("a temporary directory");
-        copy(&samples(format), directory.path(), |name| name != CONTENTS);
-        let server = Spec::threads(threads).durable().start_in(directory);
+    let mut directory = TempDir::new().expect("a temporary directory");
+    copy(&samples(format), directory.path(), |name| name != CONTENTS);
+    for (start, threads) in [3, SHARDS, 1].into_iter().enumerate() {
+        let mut server = Spec::threads(threads).durable().start_in(directory);
         let found = contents(&mut server.connect());
         for (found, expected) in found.lines().zip(expected.lines()) {
             assert_eq!(found, expected, "{threads} shards");
         }
         assert_eq!(found.lines().count(), expected.lines().count());
+        // Formats before 5 have a log for each shard. Only the first start converts them, and it logs its progress.
+        let log = server.process().stderr();
+        for words in ["reading log 2 of 2", "keys to one log"] {
+            assert_eq!(log.contains(words), start == 0 && format < 5, "{log}");
+        }
+        directory = server.stop(Signal::KILL).1;
     }
 }

@@ -9,7 +9,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 const MEMBERS: usize = 3;
-const FIRST_THREADS: u16 = 3;
+const FIRST_THREADS: [u16; MEMBERS] = [2, 4, 1];
 const MOST_THREADS: u16 = 4;
 const NAMES: [&str; MEMBERS] = ["a", "b", "c"];
 /// The operations on directories, and a change of `peers`.
@@ -63,14 +63,13 @@ impl Cluster {
         let mut members = Members::new(MEMBERS, MOST_THREADS, config);
         members.set_hosts(host);
         let mut links = Vec::new();
-        for to in 0..MEMBERS {
-            members.set_threads(to, FIRST_THREADS);
+        for (to, threads) in FIRST_THREADS.into_iter().enumerate() {
+            members.set_threads(to, threads);
             let (election, streams) = members.inner_ports(to);
             for from in (0..MEMBERS).filter(|from| *from != to) {
-                let ports = streams.iter().chain([&election]);
-                links.extend(
-                    ports.map(|port| ([from, to], Proxy::at(host(from, to), *port), false)),
-                );
+                let ports = [streams[0], election];
+                links
+                    .extend(ports.map(|port| ([from, to], Proxy::at(host(from, to), port), false)));
             }
         }
         Self {

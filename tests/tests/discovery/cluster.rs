@@ -1,6 +1,6 @@
 //! The group as a Redis cluster.
 
-use super::{SHARDS, connect, others, start};
+use super::{SHARDS, connect, others, start, start_with_threads};
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Spec;
@@ -17,19 +17,18 @@ fn ports_of(slots: &Reply) -> Vec<Vec<u16>> {
 }
 
 fn await_slots(members: &Members, asked: usize, order: &[usize]) {
-    let range = |shard| {
-        order
-            .iter()
-            .map(|at| members.shard_port(*at, shard))
-            .collect()
-    };
-    let expected: Vec<Vec<u16>> = (0..SHARDS).map(range).collect();
+    let mut expected = vec![Vec::new(); members.threads(order[0]).into()];
+    for &index in order {
+        for (shard, range) in (0..members.threads(index)).zip((0..expected.len()).cycle()) {
+            expected[range].push(members.shard_port(index, shard));
+        }
+    }
     members.await_reply(asked, "CLUSTER SLOTS", |reply| ports_of(reply) == expected);
 }
 
 #[test]
 fn every_member_shows_the_primary_as_master_and_the_followers_as_replicas() {
-    let (mut members, primary) = start("");
+    let (mut members, primary) = start_with_threads("", [SHARDS; 3]);
     let [one, other] = others(primary);
     let mut ids = BTreeSet::new();
     for index in 0..3 {
@@ -87,7 +86,7 @@ fn every_member_shows_the_primary_as_master_and_the_followers_as_replicas() {
 
 #[test]
 fn a_follower_answers_reads_and_sends_writes_to_the_primary() {
-    let (members, primary) = start("");
+    let (members, primary) = start_with_threads("", [SHARDS; 3]);
     members.write_everywhere("SET b 1");
     let follower = others(primary)[0];
     let moved = format!("{MOVED_B}:{}", members.shard_port(primary, 0));
@@ -127,6 +126,49 @@ fn a_follower_answers_reads_and_sends_writes_to_the_primary() {
             .error()
             .starts_with("READONLY")
     );
+}
+
+#[test]
+fn members_with_different_shard_counts_route_by_the_slots_of_the_primary() {
+    let (members, mut primary) = start("");
+    let mut last_epoch = 0;
+    for _ in 0..3 {
+        members.write_everywhere("MSET a a b b c c");
+        let [one, other] = others(primary);
+        (0..3).for_each(|index| await_slots(&members, index, &[primary, one, other]));
+        let slots = members.connect(one).run("CLUSTER SLOTS");
+        for key in ["a", "b", "c"] {
+            let slot = i64::from(kevy_tests::slots::slot_of(key.as_bytes()));
+            let range = slots
+                .items()
+                .iter()
+                .position(|range| slot <= range.items()[1].integer());
+            let ports = &ports_of(&slots)[range.unwrap()];
+            assert_eq!(connect(ports[0]).ask(&["SET", key, key]), Reply::ok());
+            for mut replica in ports[1..].iter().copied().map(connect) {
+                replica.run("READONLY");
+                assert_eq!(replica.ask(&["GET", key]), Reply::bulk(key));
+                let moved = format!("MOVED {slot} 127.0.0.1:{}", ports[0]);
+                assert_eq!(replica.ask(&["SET", key, "v"]).error(), moved);
+                assert!(replica.run("CLUSTER NODES").text().contains("myself,slave"));
+                assert!(
+                    replica
+                        .run("CLUSTER INFO")
+                        .text()
+                        .contains("known_nodes:6\r")
+                );
+            }
+        }
+        let nodes = members.connect(one).run("CLUSTER NODES").text();
+        let epochs = nodes
+            .lines()
+            .map(|line| line.split(' ').nth(6).unwrap().parse::<u64>().unwrap());
+        assert!(epochs.clone().all(|epoch| epoch > last_epoch), "{nodes}");
+        last_epoch = epochs.max().unwrap();
+        let next = members.port((primary + 1) % 3);
+        members.write(primary, &format!("FAILOVER TO 127.0.0.1 {next}"));
+        primary = members.primary_but(primary);
+    }
 }
 
 #[test]

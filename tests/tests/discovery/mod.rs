@@ -14,7 +14,12 @@ const SHARDS: u16 = 2;
 
 /// Three members with all kinds of ports, once each knows the primary and follows it; and that primary.
 fn start(cluster: &str) -> (Members, usize) {
+    start_with_threads(cluster, [SHARDS, 3, 1])
+}
+
+fn start_with_threads(cluster: &str, threads: [u16; 3]) -> (Members, usize) {
     let mut members = Members::new(3, SHARDS, "min_replicas_to_write = 1\n");
+    (0..3).for_each(|index| members.set_threads(index, threads[index]));
     members.set_cluster(cluster);
     members.open_all_ports();
     let members = members.start_all();

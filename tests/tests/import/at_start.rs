@@ -108,7 +108,7 @@ fn what_a_crash_left_of_a_load_never_counts() {
     fs::remove_file(data.path().join("kevy.layout")).expect("it is there");
     let said = refusal(data.path());
     assert!(
-        said.contains("files of shards but no kevy.layout"),
+        said.contains("log or snapshot files but no kevy.layout"),
         "{said}"
     );
     assert!(data.path().join("1.shard-0.manifest").exists());

@@ -205,26 +205,6 @@ fn the_address_comes_from_any_source_and_a_bad_one_is_refused() {
 }
 
 #[test]
-fn another_shard_count_logs_its_progress() {
-    let server = Spec::threads(1).durable().start();
-    let fill = "for i = 1, 300000 do redis.call('set', i, i) end";
-    server.connect().ask(&["EVAL", fill, "0"]);
-    let (_, directory) = server.stop(Signal::TERM);
-    let log = Spec::threads(2)
-        .durable()
-        .start_in(directory)
-        .process()
-        .words();
-    for words in [
-        "reading shard 1 of 1",
-        "wrote 250000 of 300000 keys (83%)",
-        "Redistributed 300000 keys",
-    ] {
-        assert!(log.contains(words), "{log}");
-    }
-}
-
-#[test]
 fn a_server_that_does_not_sync_reports_no_sync_lag() {
     let never = Spec::threads(1).durable().arg("--appendfsync=no");
     for (spec, has_log) in [(never, true), (Spec::threads(1), false)] {

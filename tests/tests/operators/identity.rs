@@ -118,7 +118,7 @@ fn replicas_keep_their_data_from_a_stranger(cluster: &str) {
         1,
         &[&format!("follows the group {id}")],
     );
-    // Both shards have tried several times by now.
+    // It has tried several times by now.
     let has_retried = || replica.count("uptime_in_seconds") >= 2;
     assert!(poll(|| has_retried().then_some(())).is_some());
     assert_eq!(replica.log().matches(STRANGER).count(), 1);

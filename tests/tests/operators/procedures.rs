@@ -141,29 +141,22 @@ fn a_primary_moves_to_another_group() {
 }
 
 #[test]
-fn a_group_that_elects_changes_its_shard_count() {
-    let mut members = Members::new(3, 3, SYNCHRONOUS);
-    (0..3).for_each(|index| members.set_threads(index, 2));
-    let mut members = members.start_all();
-    let (primary, mut histories) = (members.primary(), load(&members.ports(), 0).end());
-    (1..=3).for_each(|step| stop(&mut members, (primary + step) % 3));
-    let copy = TempDir::new().expect("a directory");
-    fs::rename(members.directory(primary), &copy).expect("it replaces an empty directory");
-    (0..3).for_each(|index| members.wipe(index));
-    for name in ["elect.meta", "kevy.toml"] {
-        fs::remove_file(copy.path().join(name)).expect("a member has it");
+fn a_group_that_elects_changes_its_shard_counts_in_turn_without_a_full_sync() {
+    let mut members = Members::start(3, 3, SYNCHRONOUS);
+    members.write_everywhere("SET started 1");
+    let workload = load(&members.ports(), 0);
+    for (index, threads) in [1, 2, 4].into_iter().enumerate() {
+        stop(&mut members, index);
+        members.set_threads(index, threads);
+        workload.await_more(100);
+        members.start_again(index);
+        members.write_everywhere("SET restarted 1");
+        let setting = members.connect(index).run("CONFIG GET threads");
+        assert_eq!(setting.items()[1].text(), threads.to_string());
+        let stats = members.connect(members.primary()).run("INFO stats").text();
+        assert!(stats.contains("sync_full:0\r"), "{}", members.words(index));
     }
-    let (_, copy) = Spec::threads(3).durable().start_in(copy).stop(Signal::TERM);
-    fs::rename(&copy, members.directory(primary)).expect("it replaces an empty directory");
-    let members = members.start_all();
-    histories.extend(load(&members.ports(), 1).end());
-    audit_members(&members, &histories);
-    for index in 0..3 {
-        assert_eq!(
-            members.connect(index).run("CONFIG GET threads").items()[1],
-            Reply::bulk("3")
-        );
-    }
+    audit_members(&members, &workload.end());
 }
 
 #[test]

@@ -64,7 +64,6 @@ fn a_replica_keeps_what_its_primary_never_had() {
         &[&format!("which kept it in {name}")],
     );
 
-    // Only one shard diverges; the other continues its stream.
     for round in 0..4 {
         write(&replica, "REPLICAOF NO ONE");
         write(&replica, &format!("SET a lost{round}"));
@@ -93,7 +92,7 @@ fn a_replica_keeps_what_its_primary_never_had() {
     primary.start_again();
     replica.signal(Signal::CONT);
     await_same(&primary, &replica);
-    assert_eq!(primary.count("sync_full"), 2);
+    assert_eq!(primary.count("sync_full"), 1);
     assert_eq!(copies(&directory), kept);
 
     let emptied = primary.server().directory().to_owned();
@@ -141,7 +140,7 @@ fn a_damaged_replica_resyncs_by_itself() {
     write(&primary, "MSET a 1 b 1");
     await_same(&primary, &replica);
     replica.stop();
-    fs::write(directory.join("1.shard-1.manifest"), "rot").expect("it is writable");
+    fs::write(directory.join("1.shard-0.manifest"), "rot").expect("it is writable");
     replica.start_again();
     await_same(&primary, &replica);
     assert_eq!(replica.connect().run("MGET a b"), values(&["1", "1"]));

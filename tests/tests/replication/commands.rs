@@ -53,7 +53,7 @@ fn every_script_at(shards: u16) {
     );
     assert_eq!(
         primary.count("sync_partial_ok"),
-        u64::from(shards),
+        1,
         "and never lost its place"
     );
 }

@@ -8,7 +8,7 @@ use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::Redis;
 
-const REQUESTS: [&str; 9] = [
+const REQUESTS: [&str; 14] = [
     "SUNIONSTORE {t}union {t}set {t}none",
     "ZUNIONSTORE {t}sum 2 {t}zset {t}set WEIGHTS 0.1 3",
     "ZUNIONSTORE {t}sum 2 {t}sum {t}sum",
@@ -17,8 +17,13 @@ const REQUESTS: [&str; 9] = [
     "BITOP NOT {t}inverse {t}bits",
     "COPY {t}zset {t}copy REPLACE",
     "COPY {t}set {t}set DB 3 REPLACE",
-    // With two shards, both keys belong to the same one.
+    // With two shards, `{a}` is on the same one as `{t}`, and `{b}` is on the other.
     "RENAME {t}copy {a}renamed",
+    "COPY {t}zset {b}copy REPLACE",
+    "ZUNIONSTORE {b}sum 2 {b}copy {t}set",
+    "SINTERSTORE {b}common {t}set {t}union",
+    "BITOP XOR {b}bits {t}bits {t}inverse",
+    "RENAME {b}copy {t}returned",
 ];
 
 /// Each input has tens of kilobytes.

@@ -46,7 +46,7 @@ fn a_killed_replica_goes_on_where_it_was() {
     for shards in [1, 4] {
         let (primary, _replica) = kill_replica(shards, "");
         assert_eq!(primary.count("sync_full"), 0);
-        assert_eq!(primary.count("sync_partial_ok"), 3 * u64::from(shards));
+        assert_eq!(primary.count("sync_partial_ok"), 3);
         assert_eq!(primary.count("sync_partial_err"), 0);
     }
 }

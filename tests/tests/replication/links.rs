@@ -20,7 +20,7 @@ struct Linked {
 
 fn linked(shards: u16) -> Linked {
     let primary = Node::primary(shards, "");
-    let proxy = Proxy::before(primary.port_base(), shards);
+    let proxy = Proxy::before(primary.port_base(), 1);
     let replica = Node::replica(shards, proxy.port_base(), "");
     replica.await_info("master_link_status", "up");
     let load = Load::start(&primary, 2);
@@ -34,9 +34,9 @@ fn linked(shards: u16) -> Linked {
 }
 
 impl Linked {
-    /// Waits until so many more connections were made.
-    fn await_links(&self, before: u64, count: u64) {
-        let made = poll(|| (self.proxy.accepted() >= before + count).then_some(()));
+    /// Waits until another connection was made.
+    fn await_link(&self, before: u64) {
+        let made = poll(|| (self.proxy.accepted() > before).then_some(()));
         assert!(made.is_some(), "{} links", self.proxy.accepted());
     }
 
@@ -58,7 +58,7 @@ fn a_link_that_is_cut_is_made_again() {
             let before = linked.proxy.accepted();
             linked.load.await_more(SOME);
             linked.proxy.cut();
-            linked.await_links(before, u64::from(shards));
+            linked.await_link(before);
         }
         linked.end();
     }
@@ -71,7 +71,7 @@ fn bug_29_a_link_that_says_nothing_is_given_up() {
     linked.proxy.mute(true, true);
     linked.replica.await_info("master_link_status", "down");
     linked.proxy.mute(false, false);
-    linked.await_links(before, 1);
+    linked.await_link(before);
     linked.end();
 }
 
@@ -80,7 +80,7 @@ fn a_link_of_which_the_replica_hears_nothing_is_given_up() {
     let linked = linked(1);
     let before = linked.proxy.accepted();
     linked.proxy.mute(true, false);
-    linked.await_links(before, 1);
+    linked.await_link(before);
     linked.proxy.mute(false, false);
     linked.end();
 }
@@ -108,7 +108,7 @@ fn a_replica_whose_old_link_the_primary_believes_in_takes_its_place() {
             let before = linked.proxy.accepted();
             linked.load.await_more(SOME);
             linked.proxy.half_open();
-            linked.await_links(before, u64::from(shards));
+            linked.await_link(before);
         }
         linked.end();
     }
@@ -153,7 +153,6 @@ fn read_group(replica: &Node, stop: &Arc<AtomicBool>) -> JoinHandle<usize> {
     })
 }
 
-/// When a link is lost, one shard may have let its part of a transaction go, and another not.
 #[test]
 fn nobody_sees_half_of_a_transaction_while_links_are_cut() {
     let linked = linked(2);
@@ -164,7 +163,7 @@ fn nobody_sees_half_of_a_transaction_while_links_are_cut() {
         let before = linked.proxy.accepted();
         linked.load.await_more(20);
         linked.proxy.cut();
-        linked.await_links(before, 2);
+        linked.await_link(before);
     }
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
@@ -180,7 +179,7 @@ fn client_kill_cuts_the_links_of_replicas_which_resync_partially() {
     let replicas = [(); 2].map(|()| Node::replica_of(&primary, ""));
     let mut client = primary.connect();
     for (round, name) in (1..).zip(["replica", "SLAVE"]) {
-        primary.await_info("sync_partial_ok", &(4 * round).to_string());
+        primary.await_info("sync_partial_ok", &(2 * round).to_string());
         for other in ["master", "replica ID 1000", "replica TYPE pubsub"] {
             assert_eq!(
                 client.run(&format!("CLIENT KILL TYPE {other}")).integer(),
@@ -193,7 +192,7 @@ fn client_kill_cuts_the_links_of_replicas_which_resync_partially() {
     replicas
         .iter()
         .for_each(|replica| await_same_size(&primary, replica));
-    primary.await_info("sync_partial_ok", "12");
+    primary.await_info("sync_partial_ok", "6");
     assert_eq!(primary.count("sync_full"), 0);
 }
 
@@ -205,11 +204,11 @@ fn client_kill_on_a_replica_cuts_the_link_to_its_primary_also_within_exec() {
     let mut client = replica.connect();
     assert_eq!(client.run("CLIENT KILL TYPE replica").integer(), 0);
     assert_eq!(client.run("CLIENT KILL TYPE master").integer(), 1);
-    primary.await_info("sync_partial_ok", "4");
+    primary.await_info("sync_partial_ok", "2");
     replica.await_info("master_link_status", "up");
     run(&mut client, "MULTI");
     run(&mut client, "CLIENT KILL TYPE master");
     assert_eq!(client.run("EXEC").items()[0].integer(), 1);
-    primary.await_info("sync_partial_ok", "6");
+    primary.await_info("sync_partial_ok", "3");
     assert_eq!(primary.count("sync_full"), 0);
 }

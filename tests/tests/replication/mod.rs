@@ -15,4 +15,5 @@ mod refusals;
 mod renames;
 mod resync;
 mod standalone;
+mod views;
 mod waiting;

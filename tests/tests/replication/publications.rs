@@ -176,7 +176,7 @@ fn publishing_is_no_write_and_on_a_replica_it_stays_local() {
 }
 
 #[test]
-fn a_replica_that_reads_one_stream_on_each_shard_delivers_a_message_once() {
+fn a_replica_with_single_source_and_more_shards_delivers_a_message_once() {
     let primary = Node::primary(1, "");
     let replica = Node::replica(4, primary.port_base(), "single_source = true");
     replica.await_info("master_link_status", "up");

@@ -1,8 +1,8 @@
-//! A replica's copy is replaced: by a primary of another shard count, and with a crash in between.
+//! A replica's copy outlives a change of shard counts, and a crash while it is replaced.
 
 use kevy_tests::binary::repository;
 use kevy_tests::contents::{fill, run, state};
-use kevy_tests::process::{Signal, poll};
+use kevy_tests::process::Signal;
 use kevy_tests::replicas::{Node, await_same};
 use kevy_tests::reply::Reply;
 use kevy_tests::server::{Spec, run_kevy};
@@ -11,27 +11,41 @@ use std::path::Path;
 use tempfile::TempDir;
 
 const READY: &str = "Ready to accept connections";
-/// What the crash below left, written with `KEVY_BLESS=1`.
+/// What a release with a log for each shard left when it crashed between the snapshots of two shards.
 const SAMPLE: &str = "tests/data/checkpoint-1";
 
-#[test]
-fn a_replica_adopts_the_shard_count_of_its_primary_and_keeps_it() {
-    let primary = Node::primary(2, "");
-    fill(&mut primary.connect(), "", 40);
-    let mut replica = Node::replica(4, primary.port_base(), "");
-    replica.await_log(READY, 2);
-    await_same(&primary, &replica);
-    replica.stop();
-    let full_syncs = primary.count("sync_full");
-    run(&mut primary.connect(), "MSET a 1 b 2");
-    replica.start_again();
-    await_same(&primary, &replica);
-    assert_eq!(primary.count("sync_full"), full_syncs);
-    assert_eq!(replica.log().matches(READY).count(), 1);
+fn threads(node: &Node) -> String {
+    node.connect().run("CONFIG GET threads").items()[1].text()
 }
 
 #[test]
-fn replicaof_adopts_the_shard_count_and_keeps_the_settings() {
+fn either_side_restarts_with_another_shard_count_without_a_full_sync() {
+    let mut primary = Node::primary(2, "");
+    let mut replica = Node::replica(4, primary.port_base(), "");
+    await_same(&primary, &replica);
+    for (of_replica, of_primary) in [(1, 4), (3, 1), (2, 3)] {
+        replica.stop();
+        fill(&mut primary.connect(), &format!("missed{of_replica}:"), 40);
+        replica.set_threads(of_replica);
+        replica.start_again();
+        await_same(&primary, &replica);
+        assert_eq!(primary.count("sync_full"), 0);
+
+        primary.stop();
+        primary.set_threads(of_primary);
+        primary.start_again();
+        fill(&mut primary.connect(), &format!("later{of_primary}:"), 40);
+        await_same(&primary, &replica);
+        assert_eq!(primary.count("sync_full"), 0);
+        for node in [&mut primary, &mut replica] {
+            assert_eq!(threads(node), node.threads().to_string());
+            assert_eq!(node.log().matches(READY).count(), 1);
+        }
+    }
+}
+
+#[test]
+fn replicaof_keeps_the_shard_count_and_the_settings() {
     let (primary, mut other) = (Node::primary(2, ""), Node::primary(3, ""));
     fill(&mut primary.connect(), "", 40);
     run(&mut other.connect(), "SET own 1");
@@ -40,9 +54,10 @@ fn replicaof_adopts_the_shard_count_and_keeps_the_settings() {
         &mut other.connect(),
         &format!("REPLICAOF 127.0.0.1 {}", primary.port()),
     );
-    other.await_log(READY, 2);
     await_same(&primary, &other);
     assert_eq!(other.connect().run("CONFIG GET hz").items()[1].text(), "17");
+    assert_eq!(threads(&other), "3");
+    assert_eq!(other.log().matches(READY).count(), 1);
 }
 
 fn copy_data(from: &Path, to: &Path) {
@@ -56,7 +71,7 @@ fn copy_data(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_crash_between_the_snapshots_of_two_shards_leaves_the_old_copy() {
+fn a_crash_before_the_new_copy_is_written_leaves_the_old_copy() {
     let (mut old, new) = (Node::primary(2, ""), Node::primary(2, ""));
     run(&mut old.connect(), "MSET a old b old");
     run(&mut new.connect(), "MSET a new b new c new");
@@ -65,17 +80,16 @@ fn a_crash_between_the_snapshots_of_two_shards_leaves_the_old_copy() {
     let before = state(&mut replica.connect());
     old.kill();
 
-    // Directories in their place keep shard 1 from writing snapshots.
+    // Directories in their place keep the replica from writing snapshots.
     let directory = replica.server().directory().to_owned();
     let obstacles =
-        || (3..200).map(|number| directory.join(format!("1.shard-1.{number}.snapshot")));
+        || (3..200).map(|number| directory.join(format!("1.shard-0.{number}.snapshot")));
     obstacles().for_each(|path| fs::create_dir(path).expect("an obstacle"));
     run(
         &mut replica.connect(),
         &format!("REPLICAOF 127.0.0.1 {}", new.port()),
     );
-    let manifest = directory.join("1.shard-0.manifest");
-    poll(|| fs::read_to_string(&manifest).ok()?.find("snapshot")).expect("shard 0 is replaced");
+    replica.await_log("The primary's snapshot is loaded", 1);
     assert!(
         replica
             .connect()
@@ -85,9 +99,6 @@ fn a_crash_between_the_snapshots_of_two_shards_leaves_the_old_copy() {
     );
     replica.kill();
     obstacles().for_each(|path| fs::remove_dir(path).expect("an obstacle"));
-    if std::env::var_os("KEVY_BLESS").is_some() {
-        copy_data(&directory, &repository().join(SAMPLE));
-    }
 
     replica.start_again();
     assert_eq!(state(&mut replica.connect()), before);
@@ -153,10 +164,11 @@ fn a_copy_without_a_position_is_served_and_can_be_promoted() {
     let directory = replica.server().directory().to_owned();
     replica.stop();
     primary.stop();
-    // The keys are placed anew, as when a count is adopted.
-    let copy = TempDir::new().expect("a directory");
-    copy_data(&directory, copy.path());
-    let (_, copy) = Spec::threads(2).durable().start_in(copy).stop(Signal::TERM);
+    // A server that has never replicated has no position.
+    let alone = Spec::threads(2).durable().start();
+    run(&mut alone.connect(), "MSET a 1 b 2 c 3");
+    let (_, copy) = alone.stop(Signal::TERM);
+    fs::remove_dir_all(&directory).expect("the replica's files");
     copy_data(copy.path(), &directory);
     replica.start_again();
     assert_eq!(replica.connect().run("EXISTS a b c"), Reply::Integer(3));

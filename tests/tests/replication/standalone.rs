@@ -41,10 +41,11 @@ fn a_replica_with_another_shard_count_follows() {
         let (primary, mut replica) = (Node::standalone(threads, ""), Node::standalone(other, ""));
         fill(&mut primary.connect(), "", 20);
         follow(&replica, &primary);
-        replica.await_log("Ready to accept connections", 2);
         await_same(&primary, &replica);
+        let threads = replica.connect().run("CONFIG GET threads");
+        assert_eq!(threads.items()[1].text(), other.to_string());
 
-        // The restart for the shard count has left no upstream that would be saved.
+        // A promotion leaves no upstream that would be saved.
         run(&mut replica.connect(), "REPLICAOF NO ONE");
         run(&mut replica.connect(), "CONFIG REWRITE");
         let file = std::fs::read_to_string(replica.server().directory().join("kevy.toml")).unwrap();

@@ -60,7 +60,9 @@ impl Cluster {
             .collect();
         assert_eq!(
             ports,
-            [0, 1].map(|shard| self.members.shard_port(successor, shard))
+            (0..self.members.threads(successor))
+                .map(|shard| self.members.shard_port(successor, shard))
+                .collect::<Vec<_>>()
         );
         let mut witness = self.members.connect(successor);
         for (number, outcome) in outcomes.iter().enumerate() {
