@@ -1,4 +1,5 @@
 //! Layouts, manifests, checkpoints, and the small `.meta` files: no text panics, and what is accepted is written back to the same value.
+//! The same input is also read as a log segment (`segments`).
 #![no_main]
 
 // By path: `sealed` is private.
@@ -8,6 +9,7 @@ mod checkpoint;
 #[allow(dead_code)]
 #[path = "../../crates/kevy-log/src/manifest.rs"]
 mod manifest;
+mod segments;
 
 use kevy_proto::group::{Addressee, GroupFile};
 use kevy_proto::replication::KnownMembers;
@@ -25,7 +27,12 @@ fn round_trip<T: FromStr + Display + Debug + PartialEq>(text: &str) {
     }
 }
 
-libfuzzer_sys::fuzz_target!(|text: &str| {
+libfuzzer_sys::fuzz_target!(|data: &[u8]| {
+    segments::check(data);
+    check_texts(&String::from_utf8_lossy(data));
+});
+
+fn check_texts(text: &str) {
     // The fuzzer would not guess a checksum.
     for text in [text.to_owned(), sealed(text.to_owned())] {
         round_trip::<manifest::Layout>(&text);
@@ -47,4 +54,4 @@ libfuzzer_sys::fuzz_target!(|text: &str| {
         let again = KnownMembers::decode_with_group(known.encode_with(group).as_bytes());
         assert_eq!(again, Some((known, group)));
     }
-});
+}

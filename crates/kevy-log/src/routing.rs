@@ -153,3 +153,106 @@ pub fn replay_routed(
     });
     applied
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::epochs::Records;
+    use kevy_engine::Effects;
+    use kevy_engine::keyspace::ExpiryMode;
+    use kevy_proto::resp::RequestBuffer;
+
+    fn request(line: &str) -> RequestBuffer {
+        RequestBuffer::from_slices(line.split(' ').map(str::as_bytes))
+    }
+
+    /// Replays `lines` into so many stores. Returns the strings that their owners hold then, as `database:key=value`.
+    fn replayed(shards: u16, lines: &[&str]) -> (String, Result<(), String>) {
+        let mut stores: Vec<_> = (0..shards).map(|_| Keyspace::new(1)).collect();
+        for store in &mut stores {
+            store.set_expiry_mode(ExpiryMode::Ignore);
+        }
+        let (mut records, mut found) = (Records::default(), Vec::new());
+        for line in lines {
+            records.push(request(line).args());
+        }
+        let result = replay_routed(&mut stores, Now::default(), &records.requests());
+        for (id, store) in (0..).map(ShardId).zip(&mut stores) {
+            for (database, key) in store.keys_where(|_, _| true) {
+                assert_eq!(SlotMap::new(shards).owner_of_key(&key), id);
+                store.select(database);
+                let value = store
+                    .string(&key, Now::default(), &mut Effects::off())
+                    .unwrap()
+                    .unwrap();
+                found.push(format!(
+                    "{database}:{}={}",
+                    key.escape_ascii(),
+                    value.escape_ascii()
+                ));
+            }
+        }
+        found.sort();
+        (found.join(" "), result)
+    }
+
+    #[test]
+    fn effects_go_to_the_owners_of_their_keys() {
+        let (map, [b, c, a]) = (SlotMap::new(4), [0, 1, 3].map(ShardId));
+        let cases: [(&str, Route, &[ShardId]); 10] = [
+            ("SET a b", Route::One(a), &[]),
+            ("@2 XGROUP CREATE c a 0", Route::One(c), &[]),
+            ("RENAME a {a}2", Route::One(a), &[]),
+            ("@2 RENAME a b", Route::Borrowing(a), &[b]),
+            (
+                "DERIVE a SUNIONSTORE a c b {c}2 b",
+                Route::Borrowing(a),
+                &[b, c],
+            ),
+            ("DERIVE a NEWER b", Route::One(a), &[]),
+            ("RENAME a", Route::One(a), &[]),
+            ("@2 FLUSHDB", Route::Every, &[]),
+            ("SWAPDB 0 1", Route::Every, &[]),
+            ("FUNCTION FLUSH", Route::Libraries, &[]),
+        ];
+        for (line, expected, expected_lenders) in cases {
+            assert_eq!(route(map, request(line).args()), expected, "{line}");
+            assert_eq!(
+                lenders(map, request(line).args()),
+                expected_lenders,
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_log_gives_the_same_keys_with_any_shard_count() {
+        let lines = [
+            "SET d 9",
+            "FLUSHALL",
+            "SET a 1",
+            "SET b 2",
+            "DERIVE c BITOP OR c a b",
+            "RENAME a b",
+            "@1 SET a 5",
+            "@1 RENAME a b",
+            "DERIVE d COPY c d DB 1",
+            "SWAPDB 1 2",
+        ];
+        for shards in 1..=5 {
+            assert_eq!(
+                replayed(shards, &lines),
+                ("0:b=1 0:c=3 2:b=5 2:d=3".into(), Ok(()))
+            );
+        }
+    }
+
+    #[test]
+    fn a_failed_effect_returns_its_loans_and_ends_the_replay() {
+        let lines = ["SET b 1", "RENAME a b", "SET c 1"];
+        assert_eq!(
+            replayed(4, &lines),
+            ("0:b=1".into(), Err("RENAME a b".into()))
+        );
+    }
+}

@@ -4,6 +4,8 @@
 
 mod lanes;
 mod records;
+#[cfg(test)]
+mod tests;
 
 pub use lanes::{Closed, Lanes};
 pub use records::Records;

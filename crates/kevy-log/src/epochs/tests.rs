@@ -1,0 +1,84 @@
+//! The order in which the records of several stores become one entry.
+
+use super::Records;
+use bytes::BytesMut;
+use kevy_engine::Effects;
+use kevy_proto::log::{Entries, Entry};
+use kevy_proto::resp::RequestBuffer;
+
+/// Each word is an effect. `1:F` is barrier 1 with the effect `F`, and `1:` only its mark.
+fn records(words: &str) -> Records {
+    let mut records = Records::default();
+    let request = |name: &str| RequestBuffer::from_slices([name.as_bytes()]);
+    for word in words.split_whitespace() {
+        match word.split_once(':') {
+            None => records.push(request(word).args()),
+            Some((number, "")) => records.push_barrier(number.parse().unwrap(), None),
+            Some((number, name)) => {
+                records.push_barrier(number.parse().unwrap(), Some(request(name).args()))
+            }
+        }
+    }
+    records
+}
+
+fn entry(stores: &[Records]) -> String {
+    let (mut out, mut words) = (BytesMut::new(), Vec::new());
+    Records::push_entry(stores, &mut out);
+    let [Ok(Entry::Effects(effects))] = Entries::of(&out).collect::<Vec<_>>()[..] else {
+        panic!("not one entry of effects: {out:?}");
+    };
+    effects.for_each(|effect| words.push(String::from_utf8_lossy(effect.at(0)).into_owned()));
+    words.join(" ")
+}
+
+#[test]
+fn stores_without_barriers_follow_each_other() {
+    assert_eq!(entry(&["a b", "", "c"].map(records)), "a b c");
+}
+
+#[test]
+fn a_barrier_of_every_store_is_logged_once_between_its_neighbours() {
+    assert_eq!(
+        entry(&["a 0:F b", "0:F", "c 0:F d"].map(records)),
+        "a c F b d"
+    );
+    assert_eq!(entry(&["0:F 1:F", "0:F 1:F"].map(records)), "F F");
+}
+
+#[test]
+fn a_mark_orders_a_lender_around_the_effect_of_another_store() {
+    let stores = ["a 1:S b", "c 0: d 1: e", "f 0:R g"].map(records);
+    assert_eq!(entry(&stores), "c f R a d S b e g");
+    assert!(!records("0:").is_empty());
+}
+
+#[test]
+fn appended_units_keep_the_places_and_the_order_of_their_barriers() {
+    let mut lanes = ["a", "b"].map(records);
+    for (first_barrier, units) in [(7, ["c 0:R", "0: d"]), (8, ["0: e", "f 0:S"])] {
+        for (lane, mut unit) in lanes.iter_mut().zip(units.map(records)) {
+            lane.append(&mut unit, first_barrier);
+            assert!(unit.is_empty());
+        }
+    }
+    assert_eq!(entry(&lanes), "a c b R d f S e");
+}
+
+#[test]
+fn a_long_buffer_is_handed_on_only_while_it_is_alone() {
+    let lane_with_long = |before| {
+        let (mut effects, mut unit, mut lane) = (Effects::on(), records(""), records(before));
+        effects.emit(&[b"L", &vec![0; 100_000]]);
+        unit.push_long(effects.take_encoded().unwrap());
+        lane.append(&mut unit, 0);
+        lane
+    };
+    assert!(lane_with_long("").take_long().is_some());
+    for (before, expected) in [("", "L F b"), ("a", "a L F b")] {
+        let mut lane = lane_with_long(before);
+        lane.append(&mut records("0:F b"), 0);
+        assert!(lane.take_long().is_none());
+        assert_eq!(entry(&[lane]), expected);
+    }
+}

@@ -1,0 +1,201 @@
+//! The lanes under loom, which explores the interleavings of commits, pins and collectors. Latches and the log's lock are its mutexes.
+
+#[expect(
+    dead_code,
+    unreachable_pub,
+    reason = "the model uses a part of the file"
+)]
+#[path = "../src/epochs/lanes.rs"]
+mod lanes;
+#[expect(
+    dead_code,
+    unreachable_pub,
+    reason = "the model uses a part of the file"
+)]
+#[path = "../src/epochs/records.rs"]
+mod records;
+
+mod sync {
+    pub(super) use loom::sync::atomic::{AtomicBool, AtomicU64};
+    pub(super) use loom::sync::{Mutex, MutexGuard};
+
+    /// loom orders sequentially consistent accesses only with fences.
+    pub(super) fn order() {
+        loom::sync::atomic::fence(std::sync::atomic::Ordering::SeqCst);
+    }
+}
+
+use kevy_proto::resp::RequestBuffer;
+use lanes::{Closed, Lanes};
+use loom::thread::spawn;
+use records::Records;
+use std::sync::Arc;
+use sync::Mutex;
+
+/// How often loom interrupts a thread in one run.
+const PREEMPTIONS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fault {
+    None,
+    NoPin,
+    PinBeforeLatches,
+    NoCollectionAfterUnpin,
+}
+
+struct Process {
+    lanes: Lanes,
+    /// The names of the units that have run in each store.
+    stores: [Mutex<Vec<u8>>; 2],
+    /// The epoch, the store and the name of each logged commit.
+    log: Mutex<Vec<(u64, u8, u8)>>,
+    fault: Fault,
+}
+
+impl Process {
+    fn commit(&self, store: u8, name: u8, pinned: Option<u64>) {
+        let mut staged = Records::default();
+        staged.push(RequestBuffer::from_slices([&[store, name][..]]).args());
+        self.lanes.commit(
+            store.into(),
+            (&mut staged, 0),
+            |open| pinned.unwrap_or(open),
+            |()| {},
+        );
+    }
+
+    fn write_one(&self, store: u8, name: u8) {
+        let mut history = self.stores[usize::from(store)].lock().expect("no panic");
+        history.push(name);
+        self.commit(store, name, None);
+    }
+
+    fn write_both(&self, name: u8) {
+        let early = (self.fault == Fault::PinBeforeLatches).then(|| self.lanes.pin(1));
+        let mut latched = self
+            .stores
+            .each_ref()
+            .map(|store| store.lock().expect("no panic"));
+        let pinned = early.or_else(|| (self.fault != Fault::NoPin).then(|| self.lanes.pin(1)));
+        for (store, history) in (0..).zip(&mut latched) {
+            history.push(name);
+            self.commit(store, name, pinned);
+        }
+        if self.fault == Fault::NoCollectionAfterUnpin {
+            self.collect();
+        }
+        if let Some(epoch) = pinned {
+            self.lanes.unpin(epoch);
+        }
+        drop(latched);
+        if self.fault != Fault::NoCollectionAfterUnpin {
+            self.collect();
+        }
+    }
+
+    /// Collects as a shard does at the end of its turn. A pinned epoch is left to the thread that unpins it.
+    fn collect(&self) {
+        let mut log = self.log.lock().expect("no panic");
+        let (wanted, mut closed) = (self.lanes.open(), Closed::default());
+        while closed.epoch() < wanted
+            && self.lanes.has_commits()
+            && self.lanes.collect(&mut closed, |(), _| {})
+        {
+            for effects in closed.stores() {
+                effects.for_each(|effect| {
+                    log.push((closed.epoch(), effect.at(0)[0], effect.at(0)[1]))
+                });
+            }
+            closed.clear();
+        }
+    }
+
+    /// Every commit is logged once, whole, and behind those that it depends on. `a` and `b` are writes of one client.
+    fn check(&self) {
+        let log = self.log.lock().expect("no panic");
+        for (store, history) in (0..).zip(&self.stores) {
+            let history = history.lock().expect("no panic");
+            let logged: Vec<u8> = log
+                .iter()
+                .filter(|of| of.1 == store)
+                .map(|of| of.2)
+                .collect();
+            assert_eq!(logged.len(), history.len(), "a commit is lost or repeated");
+            assert_eq!(logged, *history, "out of order");
+        }
+        let epochs = |name| log.iter().filter(move |of| of.2 == name).map(|of| of.0);
+        for &(epoch, _, name) in log.iter() {
+            assert!(epochs(name).all(|other| other == epoch), "a unit is split");
+        }
+        assert!(epochs(b'a').max() <= epochs(b'b').min(), "out of order");
+        assert!(!self.lanes.has_commits(), "an empty lane is listed");
+    }
+}
+
+fn explore(fault: Fault, one: fn(&Process), other: fn(&Process)) {
+    let mut model = loom::model::Builder::new();
+    model.preemption_bound = Some(PREEMPTIONS);
+    model.check(move || {
+        let process = Arc::new(Process {
+            lanes: Lanes::new(2),
+            stores: Default::default(),
+            log: Mutex::default(),
+            fault,
+        });
+        let shared = Arc::clone(&process);
+        let thread = spawn(move || other(&shared));
+        one(&process);
+        thread.join().expect("no panic");
+        process.check();
+    });
+}
+
+fn two_turns(process: &Process) {
+    for name in *b"xy" {
+        process.write_one(1, name);
+        process.collect();
+    }
+}
+
+fn pipeline(process: &Process) {
+    process.write_one(0, b'a');
+    process.write_one(1, b'b');
+    process.collect();
+}
+
+fn transaction(process: &Process) {
+    process.write_both(b't');
+}
+
+#[test]
+fn writes_of_one_client_keep_their_order_while_another_thread_collects() {
+    explore(Fault::None, pipeline, two_turns);
+}
+
+#[test]
+fn a_unit_on_two_stores_lies_in_one_epoch_between_its_neighbours() {
+    explore(Fault::None, transaction, two_turns);
+}
+
+#[test]
+fn a_pinned_epoch_is_collected_by_the_thread_that_unpins_it() {
+    explore(Fault::None, transaction, |process| process.write_both(b'u'));
+}
+
+#[test]
+#[should_panic(expected = "a unit is split")]
+fn a_unit_without_a_pin_is_split() {
+    explore(Fault::NoPin, transaction, two_turns);
+}
+
+#[test]
+#[should_panic(expected = "out of order")]
+fn an_epoch_that_is_pinned_before_the_latches_breaks_the_order() {
+    explore(Fault::PinBeforeLatches, transaction, two_turns);
+}
+
+#[test]
+#[should_panic(expected = "a commit is lost")]
+fn commits_stay_in_the_lanes_if_nobody_collects_after_an_unpin() {
+    explore(Fault::NoCollectionAfterUnpin, transaction, two_turns);
+}
