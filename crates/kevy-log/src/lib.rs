@@ -7,6 +7,7 @@
 
 mod aside;
 mod checkpoint;
+mod compat;
 mod consistent_cut;
 mod conversion;
 mod counting;
@@ -24,7 +25,6 @@ mod file_inspection;
 mod frame_buffer;
 #[cfg(feature = "fs")]
 pub mod fs;
-mod incoming;
 mod inspection;
 mod journal;
 mod load_fault;
@@ -54,13 +54,14 @@ pub use aside::AsideJob;
 pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{IncomingSnapshot, ReceivedSnapshot};
 pub use directory::{
     DirectoryFault, Opener, load_directory, load_with_libraries, open_directory, run_pass,
 };
 pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};
-pub use incoming::{IncomingSnapshot, ReceivedSnapshot};
 pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory, is_damaged};
 pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
 pub use load_fault::{LoadFault, LoadReason};

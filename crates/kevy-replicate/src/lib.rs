@@ -1,9 +1,8 @@
-//! Replication of a shard's log, as machines that are given bytes and the time and hand back what to do.
+//! Replication of a node's log, as machines that are given bytes and the time and hand back what to do.
 //!
-//! * [`Source`]: the primary's side of one shard's stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
+//! * [`Source`]: the primary's side of the stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
 //!   which is also the send buffer of every replica.
-//! * [`Sink`]: the replica's side of one shard's stream: when to connect, what to say, what to apply, and when to begin anew.
-//! * [`Together`]: on a replica, the shards' streams side by side: they are applied from one consistent cut to the next.
+//! * [`Sink`]: the replica's side of the stream: when to connect, what to say, what to apply, and when to begin anew.
 //! * [`Finder`]: on a replica outside of a cluster that elects, asks the members for the primary when its own is gone.
 //! * `psync`: the replica's side of Redis's own protocol, for following a Redis or a Valkey.
 //! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
@@ -16,7 +15,6 @@ mod backlog;
 mod backoff;
 pub mod client;
 mod compat;
-mod cuts;
 mod finder;
 mod freshness;
 #[doc(hidden)]
@@ -24,23 +22,22 @@ pub mod names;
 #[doc(hidden)]
 pub mod psync;
 mod refusals;
-mod release;
 mod share;
 mod sink;
 mod source;
-mod together;
 pub mod wire;
 
 pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 #[doc(hidden)]
 pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
+#[expect(deprecated, reason = "released items keep their paths")]
+pub use compat::{Contained, Release, ReleasedPart, Together};
 pub use finder::{Finder, FinderEffect};
 #[doc(hidden)]
 pub use freshness::Freshness;
 #[doc(hidden)]
 pub use refusals::RateLimit;
-pub use release::{Contained, Release, ReleasedPart};
 pub use share::{OwnRequests, Share};
 pub use sink::{
     ACK_INTERVAL, Aim, Incoming, MAX_HELD_PARTS, PartNotice, Position, Sink, SinkConfig,
@@ -50,7 +47,6 @@ pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
     ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,
 };
-pub use together::Together;
 pub use wire::DecodedFrame;
 
 /// How many bytes of publications wait for one replica: on the primary to be sent, on the replica for the writes before them.

@@ -4,6 +4,8 @@
 mod client;
 mod conversations;
 mod lossy;
+#[expect(deprecated, reason = "released items have to keep working")]
 mod shards;
+#[expect(deprecated, reason = "released items have to keep working")]
 mod share;
 mod world;

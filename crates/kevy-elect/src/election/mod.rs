@@ -14,6 +14,7 @@
 //! acknowledges nothing to, a primary whose epoch [`Election::takes_epoch`] refuses; it follows only whom [`Effect::Follow`] names.
 
 mod catching_up;
+mod compat;
 mod handover;
 mod hearing;
 mod members;

@@ -1,6 +1,5 @@
 //! Entries that have come and are not applied: they wait for a cut. In a stream without cuts only parts of transactions wait.
 
-use crate::Share;
 use crate::share::requests_of;
 use bytes::Bytes;
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -96,30 +95,6 @@ impl Class {
         match entries.next() {
             None => Ok(class),
             Some(_) => Err(EntryFault::Malformed),
-        }
-    }
-}
-
-impl Class {
-    /// The class of an entry of a stream that tells of all keys, cut down to what concerns `share`.
-    pub(super) fn shared(self, share: Share, entry: &mut Incoming) -> Self {
-        match self {
-            // A stream of its own has no transactions that could be torn: whatever this is, what is here is in doubt.
-            Self::Skipped => return Self::Skipped,
-            Self::Dropped(transactions) if !transactions.is_empty() => return Self::Skipped,
-            Self::Plain | Self::Part { .. } | Self::Dropped(_) => {}
-        }
-        share.cut(entry);
-        // Every entry waits for all shards, so that none runs ahead.
-        if share.shards > 1 {
-            // What comes behind it on this shard says that everything before it is here.
-            Self::Part {
-                id: Share::transaction(entry.offset),
-                settled_below: entry.offset,
-                participants: (0..share.shards).map(ShardId).collect(),
-            }
-        } else {
-            Self::Plain
         }
     }
 }

@@ -5,7 +5,6 @@ use super::held::Class;
 use super::{ACK_INTERVAL, Incoming, PartNotice, Position, Sink, SinkEffect, SinkReport, State};
 use crate::LinkId;
 use bytes::{Buf, Bytes};
-use kevy_proto::ids::TransactionId;
 use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{
     Answer, Continuity, EntryFrame, Epoch, History, HistoryId, PUSH_PREFIX, SnapshotDigest,
@@ -297,16 +296,6 @@ impl Sink {
     /// An entry that cannot be carried out, today and tomorrow: there is no sense in hurrying.
     fn refuse_entry(&mut self, fault: EntryFault, now: Instant) {
         self.lose(SinkReport::Entry(fault), now);
-    }
-
-    fn handle_void(&mut self, id: TransactionId, history: HistoryId, now: Instant) {
-        if !matches!(self.state, State::Streaming) {
-            return;
-        }
-        match self.held.void(id, history) {
-            Some(key) => self.effects.push_back(SinkEffect::PartVoid(key)),
-            None => self.distrust(SinkReport::AppliedIsVoid(id), now),
-        }
     }
 
     fn handle_begin(&mut self, offset: u64, now: Instant) {

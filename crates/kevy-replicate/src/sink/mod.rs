@@ -1,4 +1,4 @@
-//! The replica's side of one shard's stream.
+//! The replica's side of the stream.
 //!
 //! ```text
 //! resting --> connecting --> greeting --+--> streaming <-------------------+
@@ -11,6 +11,7 @@
 //! the history says; a snapshot replaces everything, at once and only when it is complete. Whatever cannot be true ends the
 //! connection; whatever puts the common history in doubt asks for a snapshot.
 
+mod compat;
 mod config;
 mod effect;
 mod held;
@@ -63,7 +64,7 @@ enum State {
     Loading(Box<Loading>),
 }
 
-/// The replica's side of one shard's stream.
+/// The replica's side of the stream.
 #[derive(Debug)]
 pub struct Sink {
     config: SinkConfig,
@@ -428,45 +429,6 @@ impl Sink {
         self.position = Some(position);
         self.ack_due |= matches!(self.state, State::Streaming);
         self.progress_at = now;
-    }
-
-    /// All others of the parts up to `up_to` are there. Returns whether these are, too; not if this shard's entries were dropped
-    /// since: `generation` is that of the notice. If so they stay until [`Sink::release`] or [`Sink::start_over`], also without the
-    /// connection that they came by: either all shards let theirs go, or none.
-    pub fn promise(&mut self, generation: u64, up_to: u64) -> bool {
-        let current = generation == self.held.generation && up_to <= self.held.received;
-        if current {
-            self.held.promise(up_to);
-        }
-        current
-    }
-
-    /// All shards have promised their parts, these up to `up_to`: they may be applied.
-    pub fn release(&mut self, up_to: u64) {
-        self.held.release(up_to);
-        self.held.full_reported = false;
-        self.report_full();
-    }
-
-    /// Other shards lack their parts of what was promised, or is held here: forgets what waits, and asks for it anew.
-    pub fn start_over(&mut self, now: Instant) {
-        self.held.forget_promise();
-        match self.state {
-            State::Streaming => self.lose(SinkReport::CalledOff, now),
-            State::Stopped
-            | State::Resting { .. }
-            | State::Connecting { .. }
-            | State::Greeting { .. }
-            | State::AwaitingSnapshot(_)
-            | State::Loading(_) => self.forget_held(),
-        }
-    }
-
-    fn report_full(&mut self) {
-        if !self.wants_bytes() && self.held.blocked_parts() > 0 && !self.held.full_reported {
-            self.held.full_reported = true;
-            self.effects.push_back(SinkEffect::Full);
-        }
     }
 
     fn report(&mut self, report: SinkReport) {

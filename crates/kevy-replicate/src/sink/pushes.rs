@@ -1,15 +1,12 @@
 //! What comes beside the stream. Publications wait here until readers see the writes that preceded them, on all shards.
 
-use super::{PartNotice, Sink, SinkEffect, SinkReport, State, TransactionKey};
+use super::{Sink, State};
 use crate::PUBLICATION_BYTES;
-use crate::cuts::CUT;
 use crate::refusals::stranger;
 use bytes::{Buf, Bytes};
 use kevy_proto::group::Addressee;
-use kevy_proto::ids::TransactionId;
 use kevy_proto::replication::{
-    Capabilities, CutRange, History, HistoryId, Members, Publications, Push, StreamFault,
-    decode_push,
+    Capabilities, History, HistoryId, Members, Publications, Push, StreamFault, decode_push,
 };
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -112,36 +109,6 @@ impl Sink {
         Ok(true)
     }
 
-    fn take_cut(&mut self, cut: CutRange, now: Instant) {
-        let fits = self.has_cuts()
-            && matches!(self.state, State::Streaming)
-            && cut.offset == self.held.received;
-        let Some(history) = self.stream_branch().filter(|_| fits) else {
-            return self.lose(SinkReport::OutOfPlace, now);
-        };
-        let key = TransactionKey {
-            history,
-            id: TransactionId {
-                coordinator: CUT,
-                sequence: cut.last,
-            },
-        };
-        // A notice without participants says that no entry waits.
-        let participants = self.held.push_cut(key).then_some(CUT).into_iter().collect();
-        self.effects.push_back(SinkEffect::Part(PartNotice {
-            key,
-            offset: cut.offset,
-            participants,
-            settled_below: cut.first,
-            generation: self.held.generation,
-        }));
-    }
-
-    /// Whether the last connection carried cuts. A snapshot from it is [`Contained::before_cut`](crate::Contained::before_cut).
-    pub fn has_cuts(&self) -> bool {
-        self.held.has_cuts()
-    }
-
     /// What the upstream has said of its cluster since the last call.
     pub(crate) fn take_members(&mut self) -> Option<Members> {
         self.pushes.members.take()
@@ -158,7 +125,7 @@ impl Sink {
         (self.pushes.members, self.pushes.group, self.primary_port) = (None, None, None);
     }
 
-    fn stream_branch(&self) -> Option<HistoryId> {
+    pub(super) fn stream_branch(&self) -> Option<HistoryId> {
         let tip = self.stream_history().and_then(History::tip);
         tip.map(|tip| tip.id)
     }

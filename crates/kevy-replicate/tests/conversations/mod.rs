@@ -1,6 +1,7 @@
 //! One conversation for each thing that went wrong in systems of this kind and that a stream's two sides can get wrong. The
 //! numbers are those of the list of bug classes.
 
+#[expect(deprecated, reason = "released items have to keep working")]
 mod cuts;
 mod finder;
 mod primary;

@@ -1,4 +1,4 @@
-//! Lets a replica go from one of its primary's cuts to a later one, so that it always shows a prefix of the history (decision 0021).
+//! Lets a replica go from one of its primary's cuts to a later one, so that it always shows a prefix of the history.
 
 use crate::{PartNotice, Release};
 use kevy_proto::ids::ShardId;

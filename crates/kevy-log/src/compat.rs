@@ -1,4 +1,5 @@
-//! Loads the snapshot of a full sync beside the keys that it will replace.
+//! Released items that kevy no longer uses. They load the snapshot of a full sync into one keyspace.
+#![expect(deprecated, reason = "released items have to keep working")]
 
 use crate::SnapshotReader;
 use crate::replay::{changes_libraries, replay_selected};
@@ -11,6 +12,7 @@ use kevy_proto::time::Now;
 
 /// A primary's snapshot while it arrives.
 #[derive(Debug)]
+#[deprecated(note = "use `SnapshotReader` and `replay`")]
 pub struct IncomingSnapshot {
     reader: SnapshotReader,
     content: ReceivedSnapshot,

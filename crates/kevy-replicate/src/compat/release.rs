@@ -1,7 +1,7 @@
 //! What goes together, and what a state says of transactions.
 
+use super::cuts::CUT;
 use crate::TransactionKey;
-use crate::cuts::CUT;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::SurveyedRun;
 use kevy_proto::replication::HistoryId;

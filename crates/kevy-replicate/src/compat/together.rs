@@ -1,13 +1,14 @@
 //! The streams of a replica's shards side by side: says what they apply together, and whether the state may be shown.
 
-use crate::compat::CutSearch;
-use crate::cuts::{CUT, Cuts};
+use super::cuts::{CUT, Cuts};
+use super::search::CutSearch;
 use crate::{Contained, PartNotice, Position, Release, TransactionKey};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::HistoryId;
 
 /// Takes a replica from one consistent cut to the next. One for all shards.
 #[derive(Debug)]
+#[deprecated(note = "a primary sends one stream, whose entries are applied as they come")]
 pub struct Together {
     cuts: Cuts,
     /// For streams that carry no cuts.
