@@ -480,20 +480,14 @@ fn a_full_sync_of_many_large_values_stays_within_flow_control() {
 }
 
 #[test]
-fn a_member_keeps_a_full_backlog_only_once_it_has_had_a_replica() {
+fn a_member_keeps_only_the_tail_of_its_backlog_in_memory() {
     const MIB: usize = 1 << 20;
     let (members, value) = (start("", ""), "v".repeat(MIB / 16));
-    let held_after_writes = || -> usize {
-        let mut writer = members.connect(A);
-        for _ in 0..64 {
-            assert_eq!(writer.ask(&["SET", "bill:large", &value]), Reply::ok());
-        }
-        let held = members.info(A, "repl_backlog_histlen");
-        held.and_then(|text| text.parse().ok()).expect("a number")
-    };
-    assert!(held_after_writes() <= 2 * MIB);
-    let mut replica = kevy_tests::replicas::Node::replica(2, members.inner_ports(A).1[0], "");
-    replica.await_info("master_link_status", "up");
-    replica.stop();
-    assert!(held_after_writes() >= 4 * MIB);
+    let mut writer = members.connect(A);
+    for _ in 0..128 {
+        assert_eq!(writer.ask(&["SET", "bill:large", &value]), Reply::ok());
+    }
+    let bytes = |field| members.info(A, field).unwrap().parse::<usize>().unwrap();
+    assert!(bytes("repl_backlog_memory_bytes") <= 4 * MIB);
+    assert!(bytes("repl_backlog_histlen") >= 8 * MIB);
 }

@@ -1,6 +1,6 @@
 //! A data directory as a whole: made, opened, and written anew for another number of shards.
 //!
-//! Opening leaves nothing behind that the layout and the manifests do not name, but for what a person may want to look at:
+//! Opening leaves nothing behind that the layout, the manifests and the backlog do not name, but for what a person may want to look at:
 //! torn tails that were cut, and the files of earlier generations (`*.premigration.<unix ms>`).
 
 use super::aside::finish_interrupted;
@@ -16,6 +16,7 @@ use super::rollback::{read_checkpoint, roll_back};
 use super::survey::Survey;
 use super::texts::{read_layout, read_manifests};
 use crate::Disk;
+use crate::backlog::file::kept_files;
 use crate::conversion::convert;
 use bytes::Bytes;
 use kevy_engine::Keyspace;
@@ -210,20 +211,21 @@ pub(super) fn is_unfinished(name: &str) -> bool {
     })
 }
 
-/// Removes segments and snapshots that the manifest does not name: what work on the files left when it was cut short.
+/// Removes segments and snapshots that neither the manifest nor the backlog names: what work on the files left when it was cut short.
 pub(super) async fn remove_unnamed(
     disk: &mut impl Disk,
     layout: Layout,
     manifest: &Manifest,
 ) -> Result<(), DirectoryFault> {
     let files = files(layout);
-    let named = files.named_by(manifest);
+    let mut named = files.named_by(manifest);
+    named.extend(kept_files(disk, files, manifest).await);
     let prefix = files.prefix(manifest.shard);
     for name in list(disk).await? {
         let kind = name
             .strip_prefix(&prefix)
             .and_then(|rest| rest.rsplit_once('.'));
-        let is_ours = matches!(kind, Some((_, "log" | "snapshot")));
+        let is_ours = matches!(kind, Some((_, "log" | "snapshot" | "backlog")));
         if is_ours && !named.contains(&name) {
             perform(disk, &name, DiskAction::Remove).await?;
         }

@@ -14,6 +14,7 @@ use super::rollback::{read_checkpoint, read_images};
 use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use super::texts::{read_layout, read_manifest};
 use crate::Disk;
+use crate::backlog::file::kept_files;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun};
 
@@ -378,6 +379,11 @@ async fn leftovers(
     }
     for image in images {
         let kept = super::directory::files(layout).named_by(&image.manifest);
+        names.retain(|name| !kept.contains(name));
+    }
+    // No start reads the superseded segments of the backlog, and their frames are verified when a replica needs them.
+    for manifest in shards.iter().flat_map(|shard| &shard.manifest) {
+        let kept = kept_files(disk, super::directory::files(layout), manifest).await;
         names.retain(|name| !kept.contains(name));
     }
     let of_state = |name: &String| {

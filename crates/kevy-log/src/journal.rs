@@ -6,7 +6,7 @@
 //! * **rolling**: the segment is synced to its end, the next one's header is written and synced, then the manifest names
 //!   it, then entries go there. So a segment that is named exists, and only the last one can be torn;
 //! * **adopting a snapshot**: once its file is synced the manifest names it and the segments from its position on; what it
-//!   replaces is removed afterwards.
+//!   replaces is removed afterwards, but for the segments that the replication backlog needs.
 
 mod backoff;
 mod endings;
@@ -14,21 +14,21 @@ mod health;
 mod long_entries;
 mod pinning;
 mod recovery;
+mod retention;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use recovery::push_closing;
 
 use super::checkpoint::CHECKPOINT_FILE;
-use super::manifest::{Files, Manifest, SnapshotFile};
+use super::manifest::{Files, Manifest};
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
 use super::snapshot::SnapshotWriter;
 use super::survey::Survey;
 use super::writer::{LogWriter, Operation, SyncPolicy};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{Entry, FileKind, SegmentHeader, TransactionPart};
-use kevy_proto::replication::Position;
-use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -78,6 +78,7 @@ pub struct Journal {
     unneeded: VecDeque<Arc<str>>,
     is_removing: bool,
     pin: pinning::Pin,
+    retention: retention::Retention,
     /// What went wrong last, until something succeeds.
     fault: Option<DiskFault>,
     health: health::Health,
@@ -101,6 +102,8 @@ enum Chore {
     /// The next segment's header is written.
     Header,
     HeaderSync,
+    /// The index of the segments that stay behind a snapshot is written, and then this manifest.
+    Backlog(Bytes, Manifest),
     /// The manifest is replaced by this one.
     Manifest(Manifest),
     /// The checkpoint is replaced by this text.
@@ -155,6 +158,7 @@ impl Journal {
             unneeded: VecDeque::new(),
             is_removing: false,
             pin: pinning::Pin::default(),
+            retention: retention::Retention::default(),
             fault: None,
             health: health::Health::default(),
             base_bytes,
@@ -241,93 +245,6 @@ impl Journal {
             && self.chore == Chore::None
             && self.snapshot.is_none()
             && self.synced() == self.end()
-    }
-
-    // ---- snapshots -----------------------------------------------------------------------------------------------
-
-    /// Whether a snapshot is being written.
-    pub fn has_snapshot(&self) -> bool {
-        self.snapshot.is_some()
-    }
-
-    /// Whether a snapshot can begin now.
-    pub fn may_begin_snapshot(&self) -> bool {
-        self.snapshot.is_none()
-            && !self.is_abandoned_busy
-            && self.chore == Chore::None
-            && self.is_open
-    }
-
-    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place; `replicated` is what that
-    /// state is as replication counts it.
-    pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
-        debug_assert!(self.may_begin_snapshot());
-        (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
-        let position = self.writer.roll();
-        self.chore = Chore::Drain;
-        let header = self.header(FileKind::Snapshot, position);
-        let shard = self.config.manifest.shard;
-        let file = self.config.files.snapshot(shard, header.segment).into();
-        let runs = self.survey.surveyed_runs();
-        let settled = self.survey.has_settled_earlier_runs();
-        self.snapshot = Some(SnapshotWriter::new(
-            file, &header, &runs, settled, replicated,
-        ));
-    }
-
-    /// Every transaction that the snapshot holds is durable on all shards: only then it may take the place of the log, which
-    /// can still be judged.
-    pub fn settle_snapshot(&mut self, number: u64) {
-        if self
-            .snapshot
-            .as_ref()
-            .is_some_and(|snapshot| snapshot.number == number)
-        {
-            self.is_snapshot_settled = true;
-        }
-    }
-
-    /// The number of the snapshot that is being written.
-    pub fn snapshot_number(&self) -> Option<u64> {
-        self.snapshot.as_ref().map(|snapshot| snapshot.number)
-    }
-
-    /// Whether more entries of the snapshot are welcome.
-    pub fn wants_entries(&self) -> bool {
-        self.snapshot
-            .as_ref()
-            .is_some_and(SnapshotWriter::wants_entries)
-    }
-
-    /// Adds what rebuilds entries to the snapshot.
-    pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
-        if let Some(snapshot) = &mut self.snapshot {
-            snapshot.push(effects);
-        }
-    }
-
-    /// The snapshot has all its entries: so many keys.
-    pub fn complete_snapshot(&mut self, keys: u64) {
-        if let Some(snapshot) = &mut self.snapshot {
-            snapshot.complete(keys);
-        }
-    }
-
-    /// Gives the snapshot up. Returns whether that was still possible: once the manifest is being replaced by one that names it,
-    /// it has to stay, whatever becomes of that.
-    pub fn abandon_snapshot(&mut self) -> bool {
-        let number = self.snapshot_number();
-        if let Chore::Manifest(manifest) = &self.chore
-            && number.is_some()
-            && manifest.snapshot.map(|snapshot| snapshot.number) == number
-        {
-            return false;
-        }
-        if let Some(snapshot) = self.snapshot.take() {
-            self.is_abandoned_busy = snapshot.is_busy();
-            self.unneeded.push_back(snapshot.file);
-        }
-        true
     }
 
     /// Size of the log since the snapshot it builds on, in bytes, and the size of that snapshot.
@@ -420,6 +337,10 @@ impl Journal {
                 (next_segment(), DiskAction::Write { offset: 0, bytes })
             }
             Chore::HeaderSync => (next_segment(), DiskAction::Sync),
+            Chore::Backlog(text, manifest) => {
+                let name = self.config.files.backlog(shard, manifest.segments.0);
+                (name.into(), DiskAction::Replace(text.clone()))
+            }
             Chore::Checkpoint(text) => (CHECKPOINT_FILE.into(), DiskAction::Replace(text.clone())),
             Chore::Manifest(manifest) => {
                 let text = Bytes::from(manifest.to_string());
@@ -435,36 +356,9 @@ impl Journal {
         })
     }
 
-    fn adopt_snapshot_if_ready(&mut self) {
-        if let Some(snapshot) = &self.snapshot
-            && self.chore == Chore::None
-            && self.is_snapshot_settled
-            && snapshot.is_synced()
-        {
-            let (_, last) = self.config.manifest.segments;
-            let file = SnapshotFile {
-                number: snapshot.number,
-                position: snapshot.position,
-            };
-            self.chore = Chore::Manifest(Manifest {
-                snapshot: Some(file),
-                segments: (snapshot.number, last),
-                ..self.config.manifest
-            });
-        }
-    }
-
-    fn poll_snapshot(&mut self) -> Option<DiskOperation> {
-        let snapshot = self.snapshot.as_mut()?;
-        let action = snapshot.poll_action()?;
-        Some(DiskOperation {
-            task: DiskTask::Snapshot,
-            file: Arc::clone(&snapshot.file),
-            action,
-        })
-    }
-
-    fn poll_removal(&mut self) -> Option<DiskOperation> {
+    /// The next removal of a file, for an owner that must not begin a segment yet.
+    #[doc(hidden)]
+    pub fn poll_removal(&mut self) -> Option<DiskOperation> {
         if self.is_removing {
             return None;
         }

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod aside;
+mod backlog;
 mod checkpoint;
 mod compat;
 mod consistent_cut;
@@ -52,6 +53,8 @@ mod writer;
 #[doc(hidden)]
 pub use aside::AsideJob;
 pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside};
+#[doc(hidden)]
+pub use backlog::{BacklogRange, BacklogReader};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 #[expect(deprecated, reason = "released items keep their paths")]

@@ -8,10 +8,11 @@
 //! says where to cut. Anything else that does not fit is damage: loading ends with file and offset.
 
 mod entries;
+mod indexing;
 mod unsynced;
 
+use super::backlog::Index;
 use super::counting::Counting;
-
 use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{Files, Manifest};
@@ -62,6 +63,7 @@ pub struct Loader {
     run: u64,
     /// What the state read so far is as replication counts it.
     counting: Counting,
+    index: Index,
     snapshot_bytes: u64,
     /// How many keys the snapshot says it holds that was just loaded.
     snapshot_keys: Option<u64>,
@@ -121,6 +123,7 @@ impl Loader {
             unsynced: unsynced::Unsynced::default(),
             run: 0,
             counting: Counting::default(),
+            index: Index::default(),
             snapshot_bytes: 0,
             snapshot_keys: None,
             read_bytes: 0,
@@ -318,6 +321,7 @@ impl Loader {
             .map_err(|text| self.fault(0, LoadReason::Misplaced(text)))?;
         if header.kind == FileKind::Log {
             self.survey.begin_run(header.run);
+            self.index.note_segment(header.segment, header.position);
             self.run = header.run;
             self.position = Some(header.position);
         }
@@ -389,6 +393,8 @@ impl Loader {
     ) -> Result<(), LoadFault> {
         if kind == FileKind::Log && self.pass == Pass::Survey {
             self.survey.note_epoch(frame.epoch);
+        } else if kind == FileKind::Log {
+            self.index_frame(frame.position);
         }
         let mut joiner = std::mem::take(&mut self.reader.joiner);
         let read = joiner.read(frame.entries, |entry| {

@@ -98,6 +98,11 @@ impl Files {
         format!("{}.shard-{shard}.{number}.snapshot", self.generation)
     }
 
+    /// The index of the segments that this snapshot has superseded.
+    pub(super) fn backlog(self, shard: ShardId, snapshot: u64) -> String {
+        format!("{}.shard-{shard}.{snapshot}.backlog", self.generation)
+    }
+
     /// The segments and the snapshot that `manifest` names.
     pub(super) fn named_by(self, manifest: &Manifest) -> Vec<String> {
         let (shard, (first, last)) = (manifest.shard, manifest.segments);
@@ -118,11 +123,12 @@ impl Files {
     }
 }
 
-/// Whether a file is a manifest, a segment or a snapshot, and not a copy that was kept for people.
+/// Whether a file is a manifest, a segment, a snapshot or the index of a backlog, and not a copy that was kept for people.
 pub fn is_shard_file(name: &str) -> bool {
     let name = name.strip_suffix(crate::TEMPORARY_SUFFIX).unwrap_or(name);
     let kind = name.rsplit('.').next();
-    Files::generation_of(name).is_some() && matches!(kind, Some("manifest" | "log" | "snapshot"))
+    Files::generation_of(name).is_some()
+        && matches!(kind, Some("manifest" | "log" | "snapshot" | "backlog"))
 }
 
 impl fmt::Display for Layout {
@@ -172,7 +178,7 @@ pub(super) fn unsealed<'a>(text: &'a str, title: &str) -> Result<Vec<&'a str>, M
 }
 
 /// The numbers of a line that otherwise reads as `form`, where `#` stands for a number.
-fn numbers<const N: usize>(line: &str, form: &str) -> Option<[u64; N]> {
+pub(super) fn numbers<const N: usize>(line: &str, form: &str) -> Option<[u64; N]> {
     let mut numbers = [0; N];
     let mut places = numbers.iter_mut();
     let mut words = line.split(' ');

@@ -62,6 +62,11 @@ impl Joiner {
         Ok(())
     }
 
+    /// Whether the last piece of an entry is still to come.
+    pub(crate) fn is_joining(&self) -> bool {
+        !self.bytes.is_empty()
+    }
+
     /// Takes the next piece; hands out the entries if it is the last.
     pub(crate) fn join(&mut self, piece: &Piece<'_>) -> Option<Vec<u8>> {
         if piece.number == 0 {

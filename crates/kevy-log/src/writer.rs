@@ -188,7 +188,7 @@ impl LogWriter {
     /// stands in several, of which the last makes it count.
     pub fn append(&mut self, now: Instant, epoch: u64, push: impl FnOnce(&mut BytesMut)) {
         if epoch != self.epoch {
-            self.next_frame.close(self.sealed, self.synced, self.epoch);
+            self.close_frame();
             if self.next_frame.len_bytes() as u64 >= JOINED_BYTES {
                 self.seal();
             }
@@ -210,6 +210,11 @@ impl LogWriter {
         } else {
             self.collecting_since.get_or_insert(now);
         }
+    }
+
+    /// Lets the next entry begin a frame.
+    pub(crate) fn close_frame(&mut self) {
+        self.next_frame.close(self.sealed, self.synced, self.epoch);
     }
 
     /// Appends the entry that stands in `frame` behind room for a header, as a frame of its own. Returns the entry.

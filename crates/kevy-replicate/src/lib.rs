@@ -43,6 +43,8 @@ pub use sink::{
     ACK_INTERVAL, Aim, Incoming, MAX_HELD_PARTS, PartNotice, Position, Sink, SinkConfig,
     SinkEffect, SinkReport, SinkStatus, TransactionKey,
 };
+#[doc(hidden)]
+pub use source::Logged;
 pub use source::{
     CloseReason, HANDSHAKE_TIMEOUT, HEARTBEAT, LinkId, MAX_SNAPSHOT_ATTEMPTS, NoSnapshot,
     ReplicaStatus, SNAPSHOT_PENDING_BYTES, SnapshotTransfer, Source, SourceConfig, SourceEvent,

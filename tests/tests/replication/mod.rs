@@ -1,5 +1,6 @@
 //! A primary and its replicas as real processes: what they show, what they refuse, and what is left after each failure.
 
+mod backlog;
 mod basics;
 mod bug_classes;
 mod commands;

@@ -57,7 +57,7 @@ pub(super) static ROWS: [Directive; 10] = [
             max: I64_MAX as u64,
             field: plain!(replication.replication_buffer_size),
         },
-        about: "How much of the log is kept in memory for replicas, all shards together. A replica that is further behind gets a snapshot.",
+        about: "How much of the log is kept on disk for replicas. One that is further behind gets a snapshot.",
         ..ROW
     },
     Directive {

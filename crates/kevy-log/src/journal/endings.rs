@@ -10,6 +10,15 @@ use kevy_proto::time::Instant;
 impl Journal {
     /// An operation has ended.
     pub fn handle_done(&mut self, task: DiskTask, result: DiskResult, now: Instant) -> JournalNews {
+        let has_made_room = result.as_ref().is_err_and(|fault| self.make_room(fault));
+        if task == DiskTask::Files
+            && let Chore::Backlog(_, manifest) = self.chore
+        {
+            // The snapshot does not depend on the index. Without it, the next start removes the superseded segments.
+            self.retention.next_file = Some(manifest.segments.0);
+            (self.chore, self.is_chore_busy) = (Chore::Manifest(manifest), false);
+            return JournalNews::Nothing;
+        }
         if task == DiskTask::Snapshot {
             return self.handle_snapshot_done(result, now);
         }
@@ -39,6 +48,8 @@ impl Journal {
             // A header in the page cache does not show that the disk works.
             Ok(_) if self.chore == Chore::HeaderSync => {}
             Ok(_) => self.note_recovery(),
+            // Replies wait for the retry, and writes are refused only if that fails too.
+            Err(_) if has_made_room => {}
             Err(fault) => self.note_fault(fault),
         }
         news
@@ -73,7 +84,9 @@ impl Journal {
         }
         self.chore_retry_at = None;
         match std::mem::replace(&mut self.chore, Chore::None) {
-            Chore::None | Chore::Drain | Chore::Checkpoint(_) => JournalNews::Nothing,
+            Chore::None | Chore::Drain | Chore::Backlog(..) | Chore::Checkpoint(_) => {
+                JournalNews::Nothing
+            }
             Chore::Header => {
                 self.chore = Chore::HeaderSync;
                 JournalNews::Nothing
@@ -96,6 +109,8 @@ impl Journal {
         if manifest.segments.1 != old.segments.1 {
             let last = manifest.segments.1;
             self.writer.begin_segment(last);
+            let start = self.writer.segment_start();
+            self.retention.index.note_segment(last, start);
             self.segment_file = self.config.files.segment(manifest.shard, last).into();
             let was_open = std::mem::replace(&mut self.is_open, true);
             return if was_open {
@@ -108,15 +123,10 @@ impl Journal {
             self.base_bytes = snapshot.len_bytes();
         }
         self.backoff = Backoff::default();
-        let files = self.config.files;
-        let segments = old.segments.0..manifest.segments.0;
-        let segments = segments.map(|segment| files.segment(manifest.shard, segment));
-        let snapshot = old
-            .snapshot
-            .map(|old| files.snapshot(manifest.shard, old.number));
-        segments
-            .chain(snapshot)
-            .for_each(|file| self.remove_unless_pinned(file));
+        self.supersede_segments(old.segments.0);
+        if let Some(old) = old.snapshot {
+            self.remove_unless_pinned(self.config.files.snapshot(manifest.shard, old.number));
+        }
         JournalNews::SnapshotAdopted
     }
 

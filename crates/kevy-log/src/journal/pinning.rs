@@ -21,6 +21,9 @@ impl Journal {
     #[doc(hidden)]
     pub fn pin(&mut self) -> ShardImage {
         debug_assert!(self.is_open);
+        if self.pin.image.is_none() {
+            self.retain_no_present_segment();
+        }
         let image = self.image();
         *self.pin.image.get_or_insert(image)
     }

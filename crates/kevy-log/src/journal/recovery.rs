@@ -28,7 +28,11 @@ impl Journal {
     ) -> Self {
         let (end, mut survey) = (loader.end(), loader.survey().clone());
         survey.forget_prerequisites();
-        Self::new(config, policy, end, survey, loader.snapshot_bytes(), now)
+        let mut journal = Self::new(config, policy, end, survey, loader.snapshot_bytes(), now);
+        journal.retention.index = loader.backlog_index();
+        let snapshot = journal.config.manifest.segments.0;
+        journal.retention.file = journal.has_superseded().then_some(snapshot);
+        journal
     }
 
     /// Logs and syncs what recovery has dropped, once the first segment has begun.

@@ -39,6 +39,7 @@ impl Loader {
     ) {
         let is_skipped = in_log
             && (self.rollbacks.is_void(frame.position, entry) || self.is_skipped(frame, entry));
+        self.index_entry(entry, in_log, is_skipped);
         match entry {
             Entry::Position(position) if !is_skipped => {
                 self.counting.restart(position);

@@ -133,6 +133,7 @@ impl Log {
             Changes::default()
         };
         if let Some(long) = closed.take_long() {
+            self.journal.count_entry();
             let entry = self.journal.append_long(Self::time_of_frame(env), long);
             changes.entries.push(entry.clone());
             self.stream(env, entry, written);
@@ -142,7 +143,7 @@ impl Log {
             self.append_entry(env, &entry);
             self.stream(env, entry.freeze(), written);
         } else if !closed.is_empty() {
-            self.journal.reserve(closed.entry_bytes());
+            self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
         }
         changes.closed = closed;
@@ -161,8 +162,14 @@ impl Log {
         }
     }
 
+    /// Counts an entry with effects of so many bytes, and makes room for it.
+    fn begin_entry(&mut self, bytes: usize) {
+        self.journal.count_entry();
+        self.journal.reserve(bytes);
+    }
+
     fn append_entry(&mut self, env: &Env, entry: &[u8]) {
-        self.journal.reserve(entry.len());
+        self.begin_entry(entry.len());
         self.append(env, |out| out.extend_from_slice(entry));
     }
 
@@ -185,7 +192,7 @@ impl Log {
         entries: impl Iterator<Item = (&'a Bytes, Requests<'a>)>,
     ) -> u64 {
         for (payload, requests) in entries {
-            self.journal.reserve(payload.len());
+            self.begin_entry(payload.len());
             self.append(env, |out| push_encoded_effects(out, &requests));
             self.unsettled.direct.entries.push(payload.clone());
         }

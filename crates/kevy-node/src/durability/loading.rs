@@ -62,6 +62,8 @@ pub(crate) struct Loading {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Survey,
+    /// The index of the superseded segments is read.
+    Backlog,
     Load,
     /// The unsynced end of the log is written again.
     Rewrite,
@@ -113,6 +115,7 @@ impl Loading {
                     action: DiskAction::Read { offset, length },
                 }
             }
+            Step::Backlog => self.loader.backlog_read(self.config.files)?,
             Step::SetAside | Step::Cut => {
                 let [copy, cut] = self.loader.torn_tail()?.repairs(unix_ms);
                 if self.step == Step::Cut { cut } else { copy }
@@ -155,7 +158,10 @@ impl Loading {
             (LoadProgress::Done, Step::Survey) => {
                 let survey = self.loader.survey().clone();
                 self.loader.recover(&[survey]);
-                self.step = Step::Load;
+                self.step = Step::Backlog;
+                if self.config.manifest.snapshot.is_none() {
+                    self.begin_load(env, &[]);
+                }
             }
             (LoadProgress::Done, _) => self.step = Step::Settle,
             (LoadProgress::Reading, _) if env.now().monotonic >= self.next_report => {
@@ -164,6 +170,13 @@ impl Loading {
             }
             (LoadProgress::Reading, _) => {}
         }
+    }
+
+    /// Begins the second pass, with the index of the superseded segments if there is one.
+    fn begin_load(&mut self, env: &Env, index: &[u8]) {
+        let limit_bytes = env.settings().replication.replication_buffer_size;
+        self.loader.index_backlog(limit_bytes, index);
+        self.step = Step::Load;
     }
 
     /// Everything is loaded: from now on the node logs.
@@ -224,6 +237,7 @@ impl Durability {
         };
         loading.is_busy = false;
         match (result, loading.step) {
+            (_, Step::Backlog) => loading.begin_load(env, result.as_deref().unwrap_or_default()),
             (Ok(_), Step::SetAside) => loading.step = Step::Cut,
             (Ok(_), Step::Cut) => loading.step = Step::Open,
             (Ok(_), Step::Settle) => {

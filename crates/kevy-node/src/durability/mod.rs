@@ -10,6 +10,7 @@
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
 mod applicants;
+mod backlog;
 mod backups;
 mod dump;
 mod frames;
@@ -91,6 +92,7 @@ impl SharedLogs {
 
 /// One shard's part in the node's files, and its replies that wait for them.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Durability {
     shared: Arc<SharedLogs>,
     /// Set until all shards know that the files are loaded.
@@ -117,6 +119,8 @@ pub(crate) struct Durability {
     redis_replicas: Vec<redis_replicas::RedisReplica>,
     inquiries: applicants::Inquiries,
     scrubbing: scrubbing::Scrubbing,
+    /// A read of a segment for a replica is under way.
+    is_reading_backlog: bool,
     gate: Gate,
     events: Vec<Event>,
 }
@@ -140,6 +144,7 @@ impl Durability {
             redis_replicas: Vec::new(),
             inquiries: applicants::Inquiries::default(),
             scrubbing: scrubbing::Scrubbing::new(),
+            is_reading_backlog: false,
             gate: Gate::default(),
             events: Vec::new(),
         }
@@ -159,7 +164,8 @@ impl Durability {
     pub(crate) fn poll_read(&mut self, env: &mut Env, stores: &Stores) -> Option<DiskOperation> {
         self.poll_loading(env, stores).or_else(|| {
             // A reload claims the store before it reads.
-            let may_read = stores.is_store_claimed() && !self.scrubbing.is_busy();
+            let may_read =
+                stores.is_store_claimed() && !self.scrubbing.is_busy() && !self.is_reading_backlog;
             may_read.then(|| self.own_log()?.poll_reload())?
         })
     }

@@ -77,7 +77,7 @@ impl Durability {
     /// The scrub's next operation.
     #[inline]
     pub(crate) fn poll_scrub(&mut self) -> Option<DiskOperation> {
-        if !self.scrubbing.scrub.is_due() || self.is_closing() {
+        if !self.scrubbing.scrub.is_due() || self.is_closing() || self.is_reading_backlog {
             return None;
         }
         // A reload uses the same task.
@@ -93,7 +93,7 @@ impl Durability {
     /// It has ended.
     pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
-        let log = self.shared.log.lock();
+        let mut log = self.shared.log.lock();
         let journal = log.as_ref().map(|log| &log.journal);
         let news = scrub.handle(journal, result);
         if let ScrubNews::Damaged(damage) = &news {
@@ -108,6 +108,9 @@ impl Durability {
         if !*is_damaged && journal.is_some_and(|journal| scrub.needs_snapshot(journal)) {
             *is_damaged = true;
             report.is_damaged = true;
+            if let Some(log) = &mut log {
+                log.journal.retain_no_present_segment();
+            }
         }
         if news == ScrubNews::Passed {
             report.passes += 1;

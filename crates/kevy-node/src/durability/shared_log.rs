@@ -189,14 +189,17 @@ impl Durability {
 
     /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
-        if !self.attends_log() || self.has_torn_tail() {
+        if !self.attends_log() {
             return None;
         }
         let now = env.now().monotonic;
         self.log_deadline = None;
         self.is_attending = false;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
-        let operation = if self.is_owner {
+        let operation = if self.has_torn_tail() {
+            // The copy of the torn tail may need the room of superseded segments.
+            Some(log.journal.poll_removal()?)
+        } else if self.is_owner {
             log.journal.poll_operation(now)
         } else {
             log.journal.poll_segment(now)

@@ -29,6 +29,7 @@ impl Durability {
         let (now, policy) = (env.now().monotonic, SyncPolicy::EverySecond);
         let mut journal = Journal::new(config, policy, 0, Survey::default(), 0, now);
         journal.limit_files(self.largest_file_bytes);
+        journal.trim_backlog(env.settings().replication.replication_buffer_size, None);
         journal.settle_earlier_runs(now, Log::time_of_frame(env));
         let mut log = Log::new(journal, env);
         log.is_serving = true;

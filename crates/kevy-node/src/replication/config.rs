@@ -1,5 +1,6 @@
 //! How the node's source and sink are set up.
 
+use super::backlog::tail_bytes;
 use crate::base::{Env, Mutation};
 use kevy_proto::election::NodeId;
 use kevy_proto::ids::ShardId;
@@ -35,7 +36,7 @@ fn source_config(env: &Env) -> SourceConfig {
     let settings = &env.settings().replication;
     SourceConfig {
         port: Some(env.settings().server.port),
-        backlog_bytes: initial_backlog_bytes(env),
+        backlog_bytes: tail_bytes(env),
         reconnect_window: Duration::from_millis(settings.reconnect_window_ms),
         ignores_epochs: ignores_epochs(env),
         ..SourceConfig::new(ShardId(0), 1)
@@ -45,16 +46,6 @@ fn source_config(env: &Env) -> SourceConfig {
 /// The size of the backlog.
 pub(crate) fn backlog_bytes(env: &Env) -> usize {
     env.settings().replication.replication_buffer_size as usize
-}
-
-/// The same until the first replica connects. Members with scopes follow each other through feeds, and most never get a replica.
-pub(super) fn initial_backlog_bytes(env: &Env) -> usize {
-    const WITH_SCOPES_BYTES: usize = 1024 * 1024;
-    if env.has_scopes() {
-        backlog_bytes(env).min(WITH_SCOPES_BYTES)
-    } else {
-        backlog_bytes(env)
-    }
 }
 
 /// A sink for this node, whose state is at `position`.

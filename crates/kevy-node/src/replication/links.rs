@@ -215,9 +215,7 @@ impl Replication {
         match (end, &mut self.role) {
             _ if is_of_redis => {}
             (End::Replica(id), _) => {
-                self.has_had_replica = true;
                 self.source.set_identity(env.identity());
-                self.apply_settings(env);
                 self.source
                     .handle_open_view(id, &peer.address, listener_of(env, peer), now);
             }

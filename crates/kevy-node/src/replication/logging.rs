@@ -4,7 +4,6 @@ use super::messages::NodeMessage;
 use super::{Context, Replication, Role};
 use crate::base::Env;
 use crate::durability::{Appended, Log};
-use kevy_proto::log::push_position;
 use kevy_proto::replication::Position;
 use std::collections::VecDeque;
 
@@ -72,6 +71,7 @@ impl Marks {
 impl Replication {
     /// Puts what the log has appended into the stream. Other shards append too, so this comes first whenever the log is locked.
     pub(crate) fn stream_appended(&mut self, log: &mut Log) {
+        self.note_logged(log);
         while let Some(Appended { entry, end }) = log.poll_appended() {
             debug_assert!(
                 !self.is_replica() || self.follows_redis(),
@@ -128,7 +128,7 @@ impl Replication {
         self.is_position_unknown = known.is_none();
         let position = known.unwrap_or_else(Position::doubtful);
 
-        log.append(env, |out| push_position(out, &position));
+        log.append_position(env, &position);
         // Whatever is durable is worth nothing without it.
         log.request_sync();
         let end = log.end();

@@ -11,6 +11,7 @@
 
 mod apply;
 mod asking;
+mod backlog;
 mod change;
 mod client_port;
 mod config;
@@ -107,7 +108,7 @@ pub(crate) struct Replication {
     /// A snapshot on its way from there.
     spool: spool::Spool,
     links: Links,
-    has_had_replica: bool,
+    disk: backlog::DiskBacklog,
     /// What the store was last told: a replica cannot apply derived effects.
     needs_values: bool,
     /// What of the log is not known to be durable, as the stream counts it.
@@ -239,7 +240,7 @@ impl Replication {
             redis: None,
             spool: spool::Spool::default(),
             links: Links::default(),
-            has_had_replica: false,
+            disk: backlog::DiskBacklog::default(),
             needs_values: false,
             marks: Marks::default(),
             pacing: pacing::Pacing::default(),
@@ -344,12 +345,8 @@ impl Replication {
 
     /// Takes over what can be set while the node runs.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
-        if !(self.follows_redis() && self.is_replica()) {
-            self.source.set_backlog_bytes(if self.has_had_replica {
-                backlog_bytes(env)
-            } else {
-                config::initial_backlog_bytes(env)
-            });
+        if self.keeps_backlog() {
+            self.source.set_backlog_bytes(backlog::tail_bytes(env));
         }
     }
 
@@ -365,6 +362,7 @@ impl Replication {
             sink.handle_timeout(now);
         }
         self.note_durable_offsets(cx, has_waits);
+        self.trim_backlog(cx.env, cx.log);
         let progress = StreamProgress {
             last: self.source.last_offset(),
             slowest: self.source.slowest_offset(now, REPLICA_SILENCE),
@@ -384,7 +382,7 @@ impl Replication {
     /// When the next turn is due at the latest.
     pub(crate) fn deadline(&self, env: &Env) -> Option<Instant> {
         Instant::earliest(&[
-            self.budget.is_behind.then_some(env.now().monotonic),
+            (self.budget.is_behind || self.is_backlog_read_due(env)).then_some(env.now().monotonic),
             self.full_sync_deadline(env),
             self.apply_at,
             self.pacing.deadline(),

@@ -9,8 +9,9 @@
 mod fields;
 mod work;
 
+use super::backlog::tail_bytes;
 use super::change::Next;
-use super::config::{backlog_bytes, new_sink};
+use super::config::new_sink;
 use super::cut_over;
 use super::events::Event;
 use super::messages::NodeMessage;
@@ -366,7 +367,7 @@ impl Replication {
             return;
         };
         self.drop_upstream_links(env);
-        self.source.set_backlog_bytes(backlog_bytes(env));
+        self.source.set_backlog_bytes(tail_bytes(env));
         if let Some(psync) = redis.psync {
             *self.shared.redis.report.lock() = None;
             if !self.spool.is_idle() {

@@ -25,9 +25,9 @@ pub struct ReplicationReport {
     pub replicas: Vec<ReplicaStatus>,
     /// Replicas that are fresh enough to count.
     pub good_replicas: usize,
-    /// The first entry that is kept, and how many bytes are.
+    /// The first entry that is kept, and how many bytes are in memory.
     pub backlog: (u64, usize),
-    /// Fields about the election, of shard 0 if there is one.
+    /// Further fields of `INFO`: about the backlog, and about the election if there is one.
     pub election: Vec<(&'static str, String)>,
 }
 
@@ -78,6 +78,7 @@ impl Replication {
         if !env.elects() && self.is_replica() {
             election.extend(followed.map(|of| ("master_group_id", of.group().to_string())));
         }
+        election.splice(..0, self.backlog_fields());
         let source = &self.source;
         let branches = source.history().branches();
         let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
@@ -117,10 +118,7 @@ impl Replication {
             earlier_branch: earlier.map(|branch| (branch.id, left)),
             replicas: source.replicas(now).collect(),
             good_replicas: source.good_replicas(now, max_lag),
-            backlog: (
-                source.backlog().first_offset(),
-                source.backlog().held_bytes(),
-            ),
+            backlog: (source.first_offset(), source.backlog().held_bytes()),
             election,
         }
     }

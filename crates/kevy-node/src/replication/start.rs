@@ -6,7 +6,6 @@ use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Context, Following, NodeMessage, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
-use kevy_proto::log::push_position;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
@@ -52,13 +51,8 @@ impl Replication {
             _ if let Some(upstream) = settings.upstream.take() => Upstream::parse(&upstream),
             ReplicationRole::Primary => return Some(Self::start_as_primary(cx, shared, recovered)),
             ReplicationRole::Standalone => {
-                if recovered.is_some() {
-                    // What is logged from here on counts for no history.
-                    let unknown = Position {
-                        history: History::unknown(),
-                        offset: 0,
-                    };
-                    cx.log.append(cx.env, |out| push_position(out, &unknown));
+                if let Some(position) = recovered {
+                    Self::start_alone(cx, position);
                 }
                 return None;
             }
@@ -70,6 +64,23 @@ impl Replication {
             is_doubtful,
             upstream,
         ))
+    }
+
+    /// A standalone server has no stream before its first replica. Its log counts on, so that a replica of its last run can resume.
+    fn start_alone(cx: &mut Context<'_>, mut position: Position) {
+        if position
+            .history
+            .tip()
+            .is_some_and(|tip| tip.epoch > Epoch(0))
+        {
+            // Writes outside of a group must not count for an epoch of that group.
+            position = Position::empty();
+        } else {
+            // A crash may have taken entries that a replica has, so the new ones need a branch. The stream will begin another.
+            let branch = HistoryId(!cx.env.config().replication.branch);
+            position.history.fork(branch, Epoch(0), position.offset);
+        }
+        cx.log.append_position(cx.env, &position);
     }
 
     /// Begins to write: `recovered` is what there is. All stores are latched.

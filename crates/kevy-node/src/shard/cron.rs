@@ -26,6 +26,7 @@ impl Shard {
         }
         self.with_own_log(|log, env, stores| {
             log.watch_disk(env);
+            log.trim_unstreamed_backlog(env);
             log.settle(env, stores);
         });
         self.durability.pace_scrub(&self.env, self.cron_interval());

@@ -28,12 +28,33 @@ impl Shard {
             .or_else(|| self.lifecycle.keeper.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
             .or_else(|| self.replication.as_mut()?.poll_sync_files(&self.env))
+            .or_else(|| self.poll_backlog())
+    }
+
+    fn poll_backlog(&mut self) -> Option<DiskOperation> {
+        let replication = self.replication.as_mut()?;
+        let operation =
+            replication.poll_backlog(&self.env, || self.durability.log_for_backlog())?;
+        self.durability.begin_backlog_read();
+        Some(operation)
+    }
+
+    /// The frames are verified without the log's lock, which the other shards need for their writes.
+    fn handle_backlog(&mut self, result: DiskResult) {
+        if let Some(replication) = &mut self.replication
+            && let Some(position) = replication.handle_backlog(&self.env, result)
+        {
+            self.with_own_log(|log, _, _| log.forget_backlog_before(position));
+        }
     }
 
     /// An operation on a file has ended.
     pub fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
         if let Err(fault) = &result {
             self.durability.note_startup_fault(&self.env, fault);
+            if matches!(task, DiskTask::Load | DiskTask::Ballot | DiskTask::Scopes) {
+                self.durability.make_room(fault);
+            }
         }
         let uses_sync_files = self
             .replication
@@ -41,6 +62,8 @@ impl Shard {
             .is_some_and(Replication::uses_sync_files);
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
+        } else if task == DiskTask::Load && self.durability.end_backlog_read() {
+            self.handle_backlog(result);
         } else if task == DiskTask::Scopes && uses_sync_files {
             self.with_replication(|of, cx| of.handle_sync_files(cx, result));
         } else if task == DiskTask::Load {

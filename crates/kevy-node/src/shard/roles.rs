@@ -58,7 +58,10 @@ impl Shard {
     /// On shard 0: a node that stood alone takes part from now on.
     fn ensure_replication(&mut self) {
         if self.replication.is_none() && self.env.id() == ShardId(0) {
-            self.begin_stream(|cx, streams| Some(Replication::start_as_primary(cx, streams, None)));
+            self.begin_stream(|cx, streams| {
+                let counted = cx.log.journal().stream_position().cloned();
+                Some(Replication::start_as_primary(cx, streams, counted))
+            });
             let start = self.replication.as_deref().map(Replication::last_offset);
             self.lifecycle.waits.begin_stream(start.unwrap_or(0));
         }

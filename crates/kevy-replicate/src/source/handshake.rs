@@ -154,7 +154,8 @@ impl Source {
         let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
         let continues = !handshake.full
             && (found == Continuity::Continues || is_mutant)
-            && self.backlog.frames_from(handshake.from).is_ok();
+            && (self.first_offset().saturating_sub(1)..=self.last_offset())
+                .contains(&handshake.from);
         self.attach(link, view, handshake, continues, now);
         if let Continuity::Forked { common } = found {
             self.events.push_back(SourceEvent::Forked {

@@ -3,7 +3,7 @@
 use super::publications::Unsent;
 use super::slot::SlotKey;
 use super::{HANDSHAKE_TIMEOUT, HEARTBEAT, SourceConfig};
-use crate::Share;
+use crate::{Backlog, Share};
 use bytes::{Bytes, BytesMut};
 use kevy_proto::replication::{Capabilities, SnapshotDigest};
 use kevy_proto::resp::{Decoder, Limits};
@@ -99,6 +99,8 @@ pub(super) struct Link {
     pub(super) next: u64,
     /// The same for cuts, if it gets them.
     pub(super) next_cut: Option<u64>,
+    /// Entries from `next` on that the owner has read from its log. The owner bounds them by how far it reads ahead.
+    pub(super) supplied: Backlog,
     pub(super) input: BytesMut,
     pub(super) decoder: Decoder,
     /// What has been handed to the connection and not been taken: a bounded batch, an entry, or chunks of a snapshot.
@@ -132,6 +134,7 @@ impl Link {
             replica: None,
             next: 0,
             next_cut: None,
+            supplied: Backlog::new(usize::MAX, 0),
             input: BytesMut::new(),
             decoder: Decoder::with_limits(REQUEST_LIMITS),
             outgoing: VecDeque::new(),

@@ -14,6 +14,7 @@
 mod cuts;
 mod handshake;
 mod link;
+mod logged;
 mod members;
 mod publications;
 mod slot;
@@ -23,6 +24,7 @@ mod transmit;
 mod view;
 
 pub use link::{CloseReason, LinkId};
+pub use logged::Logged;
 pub use slot::ReplicaStatus;
 pub use snapshot::{MAX_SNAPSHOT_ATTEMPTS, NoSnapshot, SNAPSHOT_PENDING_BYTES};
 pub use transfer::SnapshotTransfer;
@@ -53,7 +55,7 @@ pub struct SourceConfig {
     pub shards: u16,
     /// Where its clients find the primary.
     pub port: Option<u16>,
-    /// How many bytes of entries are kept (`replication_buffer_size`, this shard's part).
+    /// How many bytes of entries are kept in memory.
     pub backlog_bytes: usize,
     /// How long the name of a replica that went away is remembered (`reconnect_window_ms`).
     pub reconnect_window: Duration,
@@ -201,6 +203,8 @@ pub struct Source {
     config: SourceConfig,
     history: History,
     backlog: Backlog,
+    /// The older entries that the owner can supply.
+    logged: Option<Logged>,
     role: Role,
     /// Entries beyond are not sent yet.
     sendable: u64,
@@ -241,6 +245,7 @@ impl Source {
     pub fn new(config: SourceConfig, history: History, last_offset: u64) -> Self {
         Self {
             backlog: Backlog::new(config.backlog_bytes, last_offset),
+            logged: None,
             config,
             history,
             role: Role::Follows { upstream: None },
@@ -300,6 +305,7 @@ impl Source {
     pub fn mirror(&mut self, offset: u64, epoch: Epoch, payload: Bytes) {
         if self.next_offset() != offset {
             self.backlog.clear(offset.saturating_sub(1));
+            self.logged = None;
         }
         self.push(epoch, payload);
     }
@@ -309,15 +315,16 @@ impl Source {
         self.history = history;
         if replaced || last_offset != self.backlog.last_offset() {
             self.backlog.clear(last_offset);
+            self.logged = None;
             self.close_all(CloseReason::HistoryChanged);
         }
     }
 
     fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
-        let first_before = self.backlog.first_offset();
+        let first_before = self.first_offset();
         self.reserve_for_syncs();
         let offset = self.backlog.push(epoch, payload);
-        if self.backlog.first_offset() != first_before {
+        if self.first_offset() != first_before {
             self.drop_fallen();
         }
         offset
@@ -354,7 +361,7 @@ impl Source {
         &self.history
     }
 
-    /// What is kept.
+    /// What is kept in memory.
     pub fn backlog(&self) -> &Backlog {
         &self.backlog
     }

@@ -130,6 +130,13 @@ impl Source {
     }
 
     pub(super) fn reserve_for_syncs(&mut self) {
+        let reserve = self.logged.is_none().then(|| self.sync_reserve());
+        self.backlog.set_reserve(reserve.flatten());
+    }
+
+    /// The first entry that full syncs need, and by how many bytes the backlog may grow for them.
+    #[doc(hidden)]
+    pub fn sync_reserve(&self) -> Option<(u64, usize)> {
         let links = self.links.values().filter(|link| !link.is_suspect);
         let needs = links.filter_map(|link| {
             let bytes = link.synced_bytes?.saturating_add(self.sync_reserve_bytes?);
@@ -139,8 +146,7 @@ impl Source {
                 LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
             }
         });
-        self.backlog
-            .set_reserve(needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1))));
+        needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
     }
 
     /// Ends the reserve of a replica that has loaded its snapshot, if the backlog's own limit now suffices.
@@ -148,7 +154,10 @@ impl Source {
         // Entries sent since the last write are still held.
         self.reserve_for_syncs();
         self.drop_fallen();
+        let needs_log_reserve =
+            self.reads_log(id) && self.logged.is_some_and(|log| log.uses_reserve);
         if !self.backlog.uses_reserve()
+            && !needs_log_reserve
             && let Some(link) = self.links.get_mut(&id)
         {
             link.synced_bytes = None;
@@ -175,7 +184,7 @@ impl Source {
 
     /// Whoever needs an entry that is no longer kept begins anew.
     pub(super) fn drop_fallen(&mut self) {
-        let (first, next_offset) = (self.backlog.first_offset(), self.next_offset());
+        let (first, next_offset) = (self.first_offset(), self.next_offset());
         let mut outrun = Vec::new();
         for (id, link) in &mut self.links {
             let event = match &link.state {
@@ -215,6 +224,7 @@ pub(super) fn fall_out(
         slot.begin_full_sync();
     }
     link.state = LinkState::Waiting { announced: false };
+    link.supplied.clear(0);
     SourceEvent::FellOut {
         replica: link.name(),
         lag_entries: next_offset - link.next,

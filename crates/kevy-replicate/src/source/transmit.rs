@@ -45,7 +45,7 @@ impl Source {
                     LinkState::Live => {
                         let (last, cut) = self.next_stretch(link);
                         link.beat_due
-                            || link.next <= last
+                            || (link.next <= last && !self.awaits_log(link))
                             || cut.is_some()
                             || link.publications.is_due(link.next)
                     }
@@ -100,9 +100,10 @@ impl Source {
         };
         let (mut batch, mut scanned) = (BytesMut::new(), 0);
         while link.next <= last && batch.len() < room && scanned < SCAN_BYTES {
-            let Some(entry) = self.backlog.get(link.next) else {
-                // Whoever fell out of the backlog is not live any more.
-                debug_assert!(false, "a live connection lacks an entry");
+            let in_memory = self.backlog.get(link.next);
+            let Some(entry) = in_memory.or_else(|| link.supplied.get(link.next)) else {
+                // A connection that fell out of the backlog is not live, so this one waits for the owner's log.
+                debug_assert!(self.logged.is_some(), "a live connection lacks an entry");
                 break;
             };
             if !link.capabilities.derive && needs_other_keys(&entry.payload) {
@@ -124,8 +125,9 @@ impl Source {
                 push_entry(&mut batch, link.next, entry.epoch, payload);
             } else if batch.is_empty() {
                 push_entry_header(&mut batch, link.next, entry.epoch, payload.len());
+                let payload = payload.clone();
                 link.queue(batch.split().freeze());
-                link.queue(payload.clone());
+                link.queue(payload);
                 link.queue(Bytes::from_static(LINE_END));
                 link.next += 1;
                 break;
@@ -134,6 +136,7 @@ impl Source {
             }
             link.next += 1;
         }
+        link.supplied.trim(link.next - 1);
         if let Some(cut) = cut.filter(|_| link.next > last) {
             cut.encode(&mut batch);
             link.next_cut = Some(cut.last + 1);

@@ -4,6 +4,7 @@
 #[expect(deprecated, reason = "released items have to keep working")]
 mod cuts;
 mod finder;
+mod logged;
 mod primary;
 mod publications;
 mod replica;

@@ -1,0 +1,84 @@
+//! The index of the superseded segments. It has the number of their snapshot, and is written before the manifest names that.
+//!
+//! ```text
+//! kevy backlog 1
+//! 4711 9c0f…:0:0              the snapshot's offset and history
+//! segment 6 position 1000     each segment that is kept, and then the first one behind the snapshot
+//! segment 7 position 9000
+//! entry 4500 position 1200    the seek points
+//! crc32c 1b2c3d4e
+//! ```
+
+use super::{Index, SeekPoint, Segment};
+use crate::manifest::{Files, Manifest, SnapshotFile, numbers, sealed, unsealed};
+use crate::{Disk, DiskAction};
+use kevy_proto::replication::Position;
+
+const TITLE: &str = "kevy backlog 1";
+/// Reads all of the file: the limits on segments and seek points keep it shorter than this.
+pub(crate) const READ: DiskAction = DiskAction::Read {
+    offset: 0,
+    length: 1024 * 1024,
+};
+
+impl Index {
+    /// The text for `snapshot`, which is of `state`. None if the backlog begins behind it.
+    pub(crate) fn encode(&self, snapshot: SnapshotFile, state: &Position) -> Option<String> {
+        let is_before = |point: &&SeekPoint| point.position < snapshot.position;
+        let (first, _) = self.segment_at(self.points.front().filter(is_before)?.position)?;
+        let kept = first.number..=snapshot.number;
+        let segments = self.segments.iter().filter(|of| kept.contains(&of.number));
+        let points = self.points.iter().filter(is_before);
+        let mut text = format!("{TITLE}\n{state}\n");
+        text.extend(segments.map(|of| format!("segment {} position {}\n", of.number, of.start)));
+        text.extend(points.map(|of| format!("entry {} position {}\n", of.offset, of.position)));
+        Some(sealed(text))
+    }
+
+    /// The index up to `snapshot`. None if the file is damaged, or belongs to another snapshot.
+    pub(crate) fn decode(bytes: &[u8], snapshot: SnapshotFile) -> Option<Self> {
+        let lines = unsealed(str::from_utf8(bytes).ok()?, TITLE).ok()?;
+        let (state, lines) = lines.split_first()?;
+        let mut index = Self {
+            state: Some(Position::parse(state)?),
+            ..Self::default()
+        };
+        for line in lines {
+            if let Some([number, start]) = numbers(line, "segment # position #") {
+                index.segments.push_back(Segment { number, start });
+            } else {
+                let [offset, position] = numbers(line, "entry # position #")?;
+                index.points.push_back(SeekPoint { position, offset });
+            }
+        }
+        let (segments, points) = (&index.segments, &index.points);
+        let is_ordered = segments
+            .iter()
+            .is_sorted_by(|a, b| a.number.checked_add(1) == Some(b.number) && a.start <= b.start)
+            && (points.iter()).is_sorted_by(|a, b| a.position < b.position && a.offset <= b.offset);
+        let last = segments.back()?;
+        let fits = (last.number, last.start) == (snapshot.number, snapshot.position)
+            && segments.front()?.start <= points.front()?.position
+            && points.back()?.position < snapshot.position;
+        (is_ordered && fits).then_some(index)
+    }
+}
+
+/// The names of the index that belongs to the snapshot of `manifest`, and of its segments. Empty if it cannot be read.
+pub(crate) async fn kept_files(
+    disk: &mut impl Disk,
+    files: Files,
+    manifest: &Manifest,
+) -> Vec<String> {
+    let Some(snapshot) = manifest.snapshot else {
+        return Vec::new();
+    };
+    let name = files.backlog(manifest.shard, snapshot.number);
+    let bytes = disk.perform(&name, READ).await.unwrap_or_default();
+    let index = Index::decode(&bytes, snapshot);
+    let Some((first, _)) = index.and_then(|index| index.first_segment()) else {
+        return Vec::new();
+    };
+    let segments = (first..snapshot.number).map(|number| files.segment(manifest.shard, number));
+    segments.chain([name]).collect()
+}

@@ -1,0 +1,187 @@
+//! The replication backlog on disk: the newest entries of the log, found by their offsets in the stream.
+//!
+//! Each entry with effects is one entry of the stream, and a position entry says where counting starts. The [`Index`] knows the
+//! offsets at some frames. It covers one unbroken history up to the end of the log, so a position that does not continue the count
+//! empties it. The loader and the journal feed it by the same rules.
+//!
+//! Segments that a snapshot has superseded stay while the index reaches into them. A start does not read them: it takes their part
+//! of the index from a [`file`] beside the snapshot. The data depends on neither, so their loss costs at most a full sync.
+
+pub(crate) mod file;
+mod reader;
+#[cfg(test)]
+mod tests;
+
+pub use reader::BacklogReader;
+
+use kevy_proto::replication::Position;
+use std::collections::VecDeque;
+
+/// Into how many stretches the seek points divide the backlog. A reader skips at most one stretch to find its first entry.
+const STRETCHES: u64 = 256;
+/// The most superseded segments that are kept. Each start and each snapshot begins a segment, however little was written.
+const MOST_SUPERSEDED_SEGMENTS: u64 = 4096;
+
+/// Where the entries of the backlog are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Index {
+    /// The size of the backlog. Without one, as in an embedded store, nothing is indexed.
+    pub(crate) limit_bytes: Option<u64>,
+    /// The state at the end of the log, if its history is known.
+    state: Option<Position>,
+    /// In order. Invariant: empty without a `state`.
+    points: VecDeque<SeekPoint>,
+    /// The segments on disk, superseded or not, with consecutive numbers.
+    segments: VecDeque<Segment>,
+}
+
+/// A frame at which reading can begin.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct SeekPoint {
+    /// Where the frame begins in the log.
+    position: u64,
+    /// The offset of the first entry from there on.
+    offset: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Segment {
+    number: u64,
+    /// Where it begins in the log.
+    start: u64,
+}
+
+/// The entries that the log can supply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BacklogRange {
+    /// The offset of the oldest.
+    pub first: u64,
+    /// The offset of the newest.
+    pub last: u64,
+    /// Their size in the log.
+    pub bytes: u64,
+}
+
+impl Index {
+    pub(crate) fn state(&self) -> Option<&Position> {
+        self.state.as_ref()
+    }
+
+    /// The log says that the state is at `position`.
+    pub(crate) fn note_position(&mut self, position: &Position) {
+        // An offset and the branch that wrote that entry identify a state, and with it all entries before.
+        let identity = |of: &Position| Some((of.offset, of.history.branch_of_entry(of.offset)?.id));
+        let counted = self.state.as_ref().and_then(identity);
+        if counted.is_none() || counted != identity(position) {
+            self.points.clear();
+        }
+        let is_indexed = self.limit_bytes.is_some() && !position.history.is_unknown();
+        self.state = is_indexed.then(|| position.clone());
+    }
+
+    /// A frame can begin at `position`, between two entries. Returns whether it has become a seek point.
+    #[inline]
+    pub(crate) fn note_boundary(&mut self, position: u64) -> bool {
+        let Some((state, limit_bytes)) = self.state.as_ref().zip(self.limit_bytes) else {
+            return false;
+        };
+        // The stretches grow with a backlog that exceeds its limit for a full sync, so that the points stay few.
+        let stretch = limit_bytes.max(self.bytes(position)) / STRETCHES;
+        let last = self.points.back();
+        let is_due = last.is_none_or(|last| position - last.position > stretch);
+        if is_due {
+            let offset = state.offset.saturating_add(1);
+            self.points.push_back(SeekPoint { position, offset });
+        }
+        is_due
+    }
+
+    /// The log has one more entry of the stream.
+    #[inline]
+    pub(crate) fn count_entry(&mut self) {
+        if let Some(state) = &mut self.state {
+            state.offset = state.offset.saturating_add(1);
+        }
+    }
+
+    /// The segment `number` begins at `start`.
+    pub(crate) fn note_segment(&mut self, number: u64, start: u64) {
+        if self.segments.back().is_none_or(|last| last.number < number) {
+            self.segments.push_back(Segment { number, start });
+        }
+    }
+
+    /// Shortens the backlog of a log that ends at `end` to its limit. With a `reserve`, the entries from that offset on may exceed
+    /// the limit by so many bytes.
+    pub(crate) fn trim(&mut self, end: u64, reserve: Option<(u64, u64)>) {
+        let limit_bytes = self.limit_bytes.unwrap_or(0);
+        while self.bytes(end) > limit_bytes {
+            let is_reserved = reserve.is_some_and(|(from, bytes)| {
+                self.points.get(1).is_none_or(|next| from < next.offset)
+                    && self.bytes(end) - limit_bytes <= bytes
+            });
+            if is_reserved {
+                return;
+            }
+            self.points.pop_front();
+        }
+    }
+
+    /// Drops the entries before `position` of the log.
+    pub(crate) fn forget_before(&mut self, position: u64) {
+        let count = self.points.partition_point(|of| of.position < position);
+        self.points.drain(..count);
+    }
+
+    /// Drops the entries before the segment `number`, if that has begun.
+    pub(crate) fn forget_before_segment(&mut self, number: u64) {
+        if let Some(segment) = self.segments.iter().find(|of| of.number == number) {
+            self.forget_before(segment.start);
+        }
+    }
+
+    /// Limits the number of segments before `first_live`.
+    pub(crate) fn limit_superseded(&mut self, first_live: u64) {
+        self.forget_before_segment(first_live.saturating_sub(MOST_SUPERSEDED_SEGMENTS));
+    }
+
+    /// Takes the oldest segment before `first_live` out of the index, unless the backlog reaches into it.
+    pub(crate) fn pop_unneeded(&mut self, first_live: u64) -> Option<u64> {
+        let end = self.segments.get(1)?.start;
+        let is_needed = self.points.front().is_some_and(|of| of.position < end);
+        let is_unneeded = |oldest: &mut Segment| oldest.number < first_live && !is_needed;
+        Some(self.segments.pop_front_if(is_unneeded)?.number)
+    }
+
+    /// The number of the oldest segment, and where it begins.
+    pub(crate) fn first_segment(&self) -> Option<(u64, u64)> {
+        self.segments.front().map(|of| (of.number, of.start))
+    }
+
+    /// The backlog of a log that ends at `end`.
+    #[inline]
+    pub(crate) fn range(&self, end: u64) -> Option<BacklogRange> {
+        Some(BacklogRange {
+            first: self.points.front()?.offset,
+            last: self.state.as_ref()?.offset,
+            bytes: self.bytes(end),
+        })
+    }
+
+    fn bytes(&self, end: u64) -> u64 {
+        self.points.front().map_or(0, |first| end - first.position)
+    }
+
+    /// The last seek point that is not behind the entry `offset`.
+    fn seek(&self, offset: u64) -> Option<SeekPoint> {
+        let count = self.points.partition_point(|of| of.offset <= offset);
+        Some(self.points[count.checked_sub(1)?])
+    }
+
+    /// The segment that holds `position`, and where it ends unless it is the last.
+    fn segment_at(&self, position: u64) -> Option<(Segment, Option<u64>)> {
+        let count = self.segments.partition_point(|of| of.start <= position);
+        let end = self.segments.get(count).map(|next| next.start);
+        Some((self.segments[count.checked_sub(1)?], end))
+    }
+}

@@ -1,0 +1,155 @@
+//! Reads entries of the backlog from the segments, for one replica.
+
+use super::SeekPoint;
+use crate::pieces::Joiner;
+use crate::{DiskAction, DiskOperation, DiskResult, DiskTask, Journal};
+use bytes::{Buf, Bytes, BytesMut};
+use kevy_proto::log::{
+    Entries, Entry, FrameFault, SEGMENT_HEADER_BYTES, decode_frame, push_encoded_effects,
+};
+use kevy_proto::replication::MAX_ENTRY_BYTES;
+use std::error::Error;
+use std::sync::Arc;
+
+/// A pure machine that turns reads of segments into verified entries. Between reads it holds at most a part of one frame or entry.
+#[derive(Debug, Default)]
+pub struct BacklogReader {
+    /// The next frame to decode.
+    next: SeekPoint,
+    /// What has been read from there on.
+    bytes: BytesMut,
+    joiner: Joiner,
+    /// The file and the length of the last read.
+    asked: (Arc<str>, usize),
+    /// Up to where in the log that file had whole frames.
+    end: u64,
+}
+
+impl BacklogReader {
+    /// The next read towards the entry `offset`, of at most `most_bytes`. None if that entry is not written yet, or no longer kept.
+    /// No other operation of [`DiskTask::Load`] may be under way.
+    pub fn poll(
+        &mut self,
+        journal: &Journal,
+        offset: u64,
+        most_bytes: usize,
+    ) -> Option<DiskOperation> {
+        let index = journal.backlog_index();
+        let point = index.seek(offset)?;
+        if !(point.offset..=offset).contains(&self.next.offset)
+            || self.next.position < point.position
+        {
+            *self = Self {
+                next: point,
+                ..Self::default()
+            };
+        }
+        let position = self.unread();
+        let (segment, end) = index.segment_at(position)?;
+        self.end = end.unwrap_or(journal.written());
+        let length = self.end.saturating_sub(position).min(most_bytes as u64) as usize;
+        if length == 0 {
+            return None;
+        }
+        let config = journal.config();
+        let file = config.files.segment(config.manifest.shard, segment.number);
+        self.asked = (file.into(), length);
+        let offset = SEGMENT_HEADER_BYTES as u64 + position - segment.start;
+        Some(DiskOperation {
+            task: DiskTask::Load,
+            file: Arc::clone(&self.asked.0),
+            action: DiskAction::Read { offset, length },
+        })
+    }
+
+    /// The read has ended. Hands each entry that it completes to `take`, with its offset, also those before the wanted one.
+    ///
+    /// # Errors
+    /// What is wrong with the file. The reader is then useless, and so is the backlog before [`BacklogReader::end_of_file`].
+    pub fn handle(
+        &mut self,
+        result: DiskResult,
+        mut take: impl FnMut(u64, Bytes),
+    ) -> Result<(), String> {
+        let read = self.read_frames(result, &mut take);
+        read.map_err(|fault| format!("{}: {fault}", self.asked.0))
+    }
+
+    /// Where in the log the file of the last read ended.
+    pub fn end_of_file(&self) -> u64 {
+        self.end
+    }
+
+    fn unread(&self) -> u64 {
+        self.next.position + self.bytes.len() as u64
+    }
+
+    fn read_frames(
+        &mut self,
+        result: DiskResult,
+        take: &mut impl FnMut(u64, Bytes),
+    ) -> Result<(), Box<dyn Error>> {
+        let piece = result?;
+        if piece.len() != self.asked.1 {
+            return Err(FrameFault::Short.into());
+        }
+        self.bytes.extend_from_slice(&piece);
+        let (has_more, first) = (self.unread() < self.end, self.next.position);
+        let mut bytes = std::mem::take(&mut self.bytes);
+        while !bytes.is_empty() {
+            let frame = match decode_frame(&bytes, self.next.position) {
+                Err(FrameFault::Short) if has_more => break,
+                frame => frame?,
+            };
+            for entry in Entries::of(frame.entries) {
+                if let Some(payload) = self.payload_of(&entry?)? {
+                    take(self.next.offset, payload);
+                    self.next.offset = self.next.offset.saturating_add(1);
+                }
+            }
+            self.next.position += frame.len_bytes() as u64;
+            bytes.advance(frame.len_bytes());
+        }
+        // Copying the rest frees the buffer of a long frame.
+        self.bytes = if self.next.position == first {
+            bytes
+        } else {
+            bytes[..].into()
+        };
+        Ok(())
+    }
+
+    /// The entry of the stream that an entry of the log is, or completes.
+    fn payload_of(&mut self, entry: &Entry<'_>) -> Result<Option<Bytes>, &'static str> {
+        match entry {
+            Entry::Effects(requests) => {
+                let mut payload = BytesMut::new();
+                push_encoded_effects(&mut payload, requests);
+                Ok(Some(payload.freeze()))
+            }
+            Entry::Piece(piece) => self.joiner.join(piece).map(long_payload).transpose(),
+            Entry::Position(position)
+                if position.offset.checked_add(1) != Some(self.next.offset) =>
+            {
+                Err("its offsets differ from the index")
+            }
+            Entry::Part(..) | Entry::SnapshotBegin(_) | Entry::SnapshotEnd { .. } => {
+                Err("it has an unexpected entry type")
+            }
+            Entry::Position(_)
+            | Entry::Dropped { .. }
+            | Entry::Skipped { .. }
+            | Entry::EarlierRunsSettled
+            | Entry::Reached(_) => Ok(None),
+        }
+    }
+}
+
+/// Makes an entry of the stream of joined pieces, without another copy.
+fn long_payload(joined: Vec<u8>) -> Result<Bytes, &'static str> {
+    let mut entries = Entries::of(&joined);
+    match (entries.next(), entries.next()) {
+        (Some(Ok(Entry::Effects(_))), None) if joined.len() <= MAX_ENTRY_BYTES => Ok(joined.into()),
+        _ => Err("it has an entry that the stream cannot carry"),
+    }
+}

@@ -1,0 +1,172 @@
+//! The journal's part in the [backlog](crate::backlog): it indexes new entries, and keeps superseded segments while they have any.
+
+use super::{Chore, Journal};
+use crate::DiskFault;
+use crate::backlog::{BacklogRange, Index};
+use crate::manifest::{Manifest, SnapshotFile};
+use kevy_proto::log::push_position;
+use kevy_proto::replication::Position;
+use kevy_proto::time::Instant;
+use std::io::ErrorKind;
+
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    pub(super) index: Index,
+    /// The snapshot whose index file is on disk.
+    pub(super) file: Option<u64>,
+    /// The same for the snapshot that is being adopted.
+    pub(super) next_file: Option<u64>,
+    /// The state of the snapshot that is being written.
+    pub(super) snapshot_state: Option<Position>,
+    /// Segments before this one are not kept once they are superseded.
+    first_keepable: u64,
+}
+
+#[doc(hidden)]
+impl Journal {
+    /// Appends an entry that says where in the stream the state is.
+    pub fn append_position(&mut self, now: Instant, epoch: u64, position: &Position) {
+        self.append(now, epoch, |out| push_position(out, position));
+        self.retention.index.note_position(position);
+    }
+
+    /// Counts the entry with effects that is appended next.
+    #[inline]
+    pub fn count_entry(&mut self) {
+        if self.retention.index.note_boundary(self.writer.end()) {
+            self.writer.close_frame();
+        }
+        self.retention.index.count_entry();
+    }
+
+    /// Where in the stream the end of the log is, if a backlog is kept and the history is known.
+    pub fn stream_position(&self) -> Option<&Position> {
+        self.retention.index.state()
+    }
+
+    /// The entries that a [`BacklogReader`](crate::BacklogReader) can get, once they are written.
+    #[inline]
+    pub fn backlog(&self) -> Option<BacklogRange> {
+        self.retention.index.range(self.end())
+    }
+
+    /// The size of the frames in the segments that only the backlog needs.
+    pub fn superseded_bytes(&self) -> u64 {
+        let first = self.retention.index.first_segment();
+        let both = self.config.manifest.snapshot.zip(first);
+        both.map_or(0, |(snapshot, (_, start))| {
+            snapshot.position.saturating_sub(start)
+        })
+    }
+
+    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may exceed it by so many bytes.
+    pub fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
+        self.retention.index.limit_bytes = Some(limit_bytes);
+        self.retention.index.trim(self.writer.end(), reserve);
+        self.release_segments();
+    }
+
+    /// Drops the entries before `position` of the log from the backlog.
+    pub fn forget_backlog_before(&mut self, position: u64) {
+        self.retention.index.forget_before(position);
+        self.release_segments();
+    }
+
+    /// Drops the backlog, and counts no entries until the next position is appended.
+    pub fn end_backlog(&mut self) {
+        self.retention.index.note_position(&Position::doubtful());
+        self.release_segments();
+    }
+
+    /// None of the present segments stays behind the next snapshot, because one is damaged or they may be set aside.
+    pub fn retain_no_present_segment(&mut self) {
+        self.retention.first_keepable = self.next_segment();
+    }
+
+    /// Gives up the superseded segments if `fault` says that the disk is full. Returns whether there were any.
+    pub fn make_room(&mut self, fault: &DiskFault) -> bool {
+        let is_full = matches!(
+            fault.kind,
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded
+        );
+        if !is_full || !self.has_superseded() {
+            return false;
+        }
+        tracing::warn!(
+            "The disk is full: removing {} bytes of old segments that were kept for replicas. Free some space",
+            self.superseded_bytes()
+        );
+        let first_live = self.config.manifest.segments.0;
+        self.retention.index.forget_before_segment(first_live);
+        self.release_segments();
+        true
+    }
+}
+
+impl Journal {
+    pub(crate) fn backlog_index(&self) -> &Index {
+        &self.retention.index
+    }
+
+    pub(super) fn has_superseded(&self) -> bool {
+        let first = self.retention.index.first_segment();
+        first.is_some_and(|(number, _)| number < self.config.manifest.segments.0)
+    }
+
+    /// The first step towards `manifest`, which names the new `snapshot`.
+    pub(super) fn begin_adoption(&mut self, snapshot: SnapshotFile, manifest: Manifest) -> Chore {
+        self.forget_unkeepable(snapshot.number);
+        let state = self.retention.snapshot_state.take();
+        match state.and_then(|state| self.retention.index.encode(snapshot, &state)) {
+            Some(text) => Chore::Backlog(text.into(), manifest),
+            None => Chore::Manifest(manifest),
+        }
+    }
+
+    /// The manifest names a new snapshot. Removes the segments from `old_first` on that it supersedes and the backlog does not need.
+    pub(super) fn supersede_segments(&mut self, old_first: u64) {
+        let first_live = self.config.manifest.segments.0;
+        // A journal that was not resumed from a loader knows only the segments that it began.
+        let indexed = self.retention.index.first_segment();
+        for number in old_first..indexed.map_or(first_live, |(number, _)| number) {
+            self.remove_segment(number);
+        }
+        self.remove_index_file();
+        self.retention.file = self.retention.next_file.take();
+        self.forget_unkeepable(first_live);
+        self.release_segments();
+    }
+
+    fn forget_unkeepable(&mut self, first_live: u64) {
+        let Retention {
+            index,
+            first_keepable,
+            ..
+        } = &mut self.retention;
+        index.forget_before_segment(first_live.min(*first_keepable));
+        index.limit_superseded(first_live);
+    }
+
+    fn release_segments(&mut self) {
+        let first_live = self.config.manifest.segments.0;
+        while let Some(number) = self.retention.index.pop_unneeded(first_live) {
+            self.remove_segment(number);
+        }
+        if !self.has_superseded() {
+            self.remove_index_file();
+        }
+    }
+
+    fn remove_segment(&mut self, number: u64) {
+        let shard = self.config.manifest.shard;
+        self.remove_unless_pinned(self.config.files.segment(shard, number));
+    }
+
+    fn remove_index_file(&mut self) {
+        if let Some(number) = self.retention.file.take() {
+            let shard = self.config.manifest.shard;
+            let file = self.config.files.backlog(shard, number);
+            self.unneeded.push_back(file.into());
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! A snapshot from its beginning to its adoption.
+
+use super::{Chore, Journal};
+use crate::manifest::{Manifest, SnapshotFile};
+use crate::operation::{DiskOperation, DiskTask};
+use crate::snapshot::SnapshotWriter;
+use kevy_proto::log::FileKind;
+use kevy_proto::replication::Position;
+use kevy_proto::resp::Args;
+use std::sync::Arc;
+
+impl Journal {
+    /// Whether a snapshot is being written.
+    pub fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// Whether a snapshot can begin now.
+    pub fn may_begin_snapshot(&self) -> bool {
+        self.snapshot.is_none()
+            && !self.is_abandoned_busy
+            && self.chore == Chore::None
+            && self.is_open
+    }
+
+    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place; `replicated` is what that
+    /// state is as replication counts it.
+    pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
+        debug_assert!(self.may_begin_snapshot());
+        (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
+        let position = self.writer.roll();
+        self.chore = Chore::Drain;
+        let header = self.header(FileKind::Snapshot, position);
+        let shard = self.config.manifest.shard;
+        let file = self.config.files.snapshot(shard, header.segment).into();
+        let runs = self.survey.surveyed_runs();
+        let settled = self.survey.has_settled_earlier_runs();
+        if let Some(position) = replicated {
+            self.retention.index.note_position(position);
+        }
+        self.retention.snapshot_state = self.stream_position().cloned();
+        // A server without a stream names no position, although its log may count one.
+        let replicated = replicated.or(self.retention.snapshot_state.as_ref());
+        self.snapshot = Some(SnapshotWriter::new(
+            file, &header, &runs, settled, replicated,
+        ));
+    }
+
+    /// Every transaction that the snapshot holds is durable on all shards: only then it may take the place of the log, which
+    /// can still be judged.
+    pub fn settle_snapshot(&mut self, number: u64) {
+        if self
+            .snapshot
+            .as_ref()
+            .is_some_and(|snapshot| snapshot.number == number)
+        {
+            self.is_snapshot_settled = true;
+        }
+    }
+
+    /// The number of the snapshot that is being written.
+    pub fn snapshot_number(&self) -> Option<u64> {
+        self.snapshot.as_ref().map(|snapshot| snapshot.number)
+    }
+
+    /// Whether more entries of the snapshot are welcome.
+    pub fn wants_entries(&self) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(SnapshotWriter::wants_entries)
+    }
+
+    /// Adds what rebuilds entries to the snapshot.
+    pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.push(effects);
+        }
+    }
+
+    /// The snapshot has all its entries: so many keys.
+    pub fn complete_snapshot(&mut self, keys: u64) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.complete(keys);
+        }
+    }
+
+    /// Gives the snapshot up. Returns whether that was still possible: once the manifest is being replaced by one that names it,
+    /// it has to stay, whatever becomes of that.
+    pub fn abandon_snapshot(&mut self) -> bool {
+        let number = self.snapshot_number();
+        if let Chore::Backlog(_, manifest) | Chore::Manifest(manifest) = &self.chore
+            && number.is_some()
+            && manifest.snapshot.map(|snapshot| snapshot.number) == number
+        {
+            return false;
+        }
+        if let Some(snapshot) = self.snapshot.take() {
+            self.is_abandoned_busy = snapshot.is_busy();
+            self.unneeded.push_back(snapshot.file);
+        }
+        true
+    }
+
+    pub(super) fn adopt_snapshot_if_ready(&mut self) {
+        if let Some(snapshot) = &self.snapshot
+            && self.chore == Chore::None
+            && self.is_snapshot_settled
+            && snapshot.is_synced()
+        {
+            let (_, last) = self.config.manifest.segments;
+            let file = SnapshotFile {
+                number: snapshot.number,
+                position: snapshot.position,
+            };
+            let manifest = Manifest {
+                snapshot: Some(file),
+                segments: (snapshot.number, last),
+                ..self.config.manifest
+            };
+            self.chore = self.begin_adoption(file, manifest);
+        }
+    }
+
+    pub(super) fn poll_snapshot(&mut self) -> Option<DiskOperation> {
+        let snapshot = self.snapshot.as_mut()?;
+        let action = snapshot.poll_action()?;
+        Some(DiskOperation {
+            task: DiskTask::Snapshot,
+            file: Arc::clone(&snapshot.file),
+            action,
+        })
+    }
+}

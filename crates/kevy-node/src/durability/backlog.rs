@@ -1,0 +1,73 @@
+//! The log as the replication backlog.
+
+use super::Durability;
+use super::log::Log;
+use super::shared_log::LogGuard;
+use crate::base::Env;
+use kevy_log::{DiskFault, Journal};
+use kevy_proto::replication::Position;
+
+impl Log {
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal
+    }
+
+    /// Logs where in the stream the state is.
+    pub(crate) fn append_position(&mut self, env: &Env, position: &Position) {
+        self.journal
+            .append_position(env.now().monotonic, Self::time_of_frame(env), position);
+    }
+
+    /// How many entries the stream has not taken yet.
+    pub(crate) fn unstreamed_entries(&self) -> u64 {
+        self.appended.len() as u64
+    }
+
+    /// As [`Journal::trim_backlog`].
+    pub(crate) fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
+        self.journal.trim_backlog(limit_bytes, reserve);
+    }
+
+    pub(crate) fn forget_backlog_before(&mut self, position: u64) {
+        self.journal.forget_backlog_before(position);
+    }
+
+    /// A standalone server without a stream keeps a backlog only while a replica of its last run could resume. Once a cron.
+    pub(crate) fn trim_unstreamed_backlog(&mut self, env: &Env) {
+        if self.is_streamed || !self.is_serving {
+            return;
+        }
+        self.trim_backlog(env.settings().replication.replication_buffer_size, None);
+        if let Some(position) = self.journal.stream_position()
+            && let Some(own) = position.history.tip()
+            && position.offset > own.start
+            && (self.journal.backlog()).is_none_or(|range| range.first > own.start + 1)
+        {
+            self.journal.end_backlog();
+        }
+    }
+}
+
+impl Durability {
+    /// Locks the log if a read of the backlog may begin. The scrub and a reload use the same task.
+    pub(crate) fn log_for_backlog(&self) -> Option<LogGuard<'_>> {
+        let is_free = !self.is_reading_backlog && !self.is_scrubbing();
+        is_free.then(|| self.own_log().filter(|log| !log.is_reloading()))?
+    }
+
+    pub(crate) fn begin_backlog_read(&mut self) {
+        self.is_reading_backlog = true;
+    }
+
+    /// A read has ended. Returns whether it was one of the backlog.
+    pub(crate) fn end_backlog_read(&mut self) -> bool {
+        std::mem::take(&mut self.is_reading_backlog)
+    }
+
+    /// An operation that is not the journal's has failed. Superseded segments give way to it too.
+    pub(crate) fn make_room(&self, fault: &DiskFault) {
+        if let Some(mut log) = self.own_log() {
+            log.journal.make_room(fault);
+        }
+    }
+}

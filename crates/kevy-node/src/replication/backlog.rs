@@ -1,0 +1,136 @@
+//! The backlog is the last `replication_buffer_size` bytes of the log. The source holds its tail in memory, and replicas that are
+//! further behind get their entries from the segments.
+
+use super::Replication;
+use super::config::backlog_bytes;
+use crate::base::{Env, NodeEvent};
+use crate::durability::Log;
+use kevy_log::{BacklogRange, BacklogReader, DiskOperation, DiskResult};
+use kevy_replicate::{LinkId, Logged};
+use std::collections::BTreeMap;
+
+/// The most bytes of entries that stay in memory, unless the newest alone is larger.
+const TAIL_BYTES: usize = 4 * 1024 * 1024;
+/// The tail is at most this part of the backlog.
+const TAIL_PART: usize = 8;
+/// The least and the most that one read asks for. A replica gets another read once less than one waits to be sent to it.
+const READ_BYTES: (usize, usize) = (256, 512 * 1024);
+
+/// The backlog on disk, and who reads it.
+#[derive(Debug, Default)]
+pub(super) struct DiskBacklog {
+    /// One for each connection that is behind the tail.
+    readers: BTreeMap<LinkId, BacklogReader>,
+    /// The connection that got the last read. They take turns.
+    last_served: Option<LinkId>,
+    /// No read can begin before some operation on a file has ended.
+    awaits_disk: bool,
+    limit_bytes: u64,
+    range: Option<BacklogRange>,
+    superseded_bytes: u64,
+}
+
+/// How much of the backlog is in memory.
+pub(super) fn tail_bytes(env: &Env) -> usize {
+    TAIL_BYTES.min(backlog_bytes(env) / TAIL_PART)
+}
+
+fn read_bytes(env: &Env) -> usize {
+    tail_bytes(env).clamp(READ_BYTES.0, READ_BYTES.1)
+}
+
+impl Replication {
+    /// No replica can ask a replica of a Redis for entries before the cut-over.
+    pub(super) fn keeps_backlog(&self) -> bool {
+        !(self.follows_redis() && self.is_replica())
+    }
+
+    /// Shortens the backlog to its limit, and to what full syncs need. Once a turn.
+    pub(super) fn trim_backlog(&mut self, env: &Env, log: &mut Log) {
+        self.disk.limit_bytes = if self.keeps_backlog() {
+            backlog_bytes(env) as u64
+        } else {
+            0
+        };
+        let reserve = self.source.sync_reserve();
+        let reserve = reserve.map(|(from, bytes)| (from, bytes as u64));
+        log.trim_backlog(self.disk.limit_bytes, reserve);
+        self.disk.superseded_bytes = log.journal().superseded_bytes();
+        self.note_logged(log);
+        if !self.disk.readers.is_empty() {
+            let source = &self.source;
+            self.disk.readers.retain(|link, _| source.reads_log(*link));
+        }
+    }
+
+    /// Tells the source what the log can supply. This precedes new entries, which push older ones out of the memory.
+    #[inline]
+    pub(super) fn note_logged(&mut self, log: &Log) {
+        let last = self.source.last_offset() + log.unstreamed_entries();
+        self.disk.range = log.journal().backlog().filter(|range| range.last == last);
+        self.source.set_logged(self.disk.range.map(|range| Logged {
+            first: range.first,
+            uses_reserve: range.bytes > self.disk.limit_bytes,
+        }));
+    }
+
+    /// Whether a replica waits for entries from the segments.
+    #[inline]
+    fn wants_backlog(&self, env: &Env) -> bool {
+        self.source.wanted_entries(read_bytes(env)).next().is_some()
+    }
+
+    /// Whether a read may have become possible since the last attempt, because a replica has taken its entries.
+    pub(super) fn is_backlog_read_due(&self, env: &Env) -> bool {
+        !self.disk.awaits_disk && self.wants_backlog(env)
+    }
+
+    /// The next read for a replica. `lock` gives the log, unless another read is in the way.
+    pub(crate) fn poll_backlog<L: std::ops::Deref<Target = Log>>(
+        &mut self,
+        env: &Env,
+        lock: impl FnOnce() -> Option<L>,
+    ) -> Option<DiskOperation> {
+        self.disk.awaits_disk = self.wants_backlog(env);
+        let log = self.disk.awaits_disk.then(lock)??;
+        let (disk, read_bytes) = (&mut self.disk, read_bytes(env));
+        let mut wanted: Vec<_> = self.source.wanted_entries(read_bytes).collect();
+        wanted.sort_by_key(|(link, _)| Some(*link) <= disk.last_served);
+        wanted.into_iter().find_map(|(link, offset)| {
+            let reader = disk.readers.entry(link).or_default();
+            let operation = reader.poll(log.journal(), offset, read_bytes)?;
+            disk.last_served = Some(link);
+            Some(operation)
+        })
+    }
+
+    /// That read has ended. If it has failed, returns the position of the log before which the backlog is to be dropped.
+    pub(crate) fn handle_backlog(&mut self, env: &Env, result: DiskResult) -> Option<u64> {
+        let link = self.disk.last_served?;
+        let reader = self.disk.readers.get_mut(&link)?;
+        let read = reader.handle(result, |offset, payload| {
+            self.source.supply(link, offset, payload);
+        });
+        env.emit(NodeEvent::BacklogRead);
+        let fault = read.err()?;
+        env.emit(NodeEvent::BacklogUnreadable(&fault));
+        tracing::warn!(
+            "Cannot read the backlog in {fault}. Replicas that need this part get a full sync"
+        );
+        Some(self.disk.readers.remove(&link)?.end_of_file())
+    }
+
+    /// The fields of `INFO` that tell where the backlog is.
+    pub(super) fn backlog_fields(&self) -> [(&'static str, String); 5] {
+        let in_memory = self.source.backlog().held_bytes() as u64;
+        let (first, on_disk) = self.disk.range.map_or((0, 0), |of| (of.first, of.bytes));
+        [
+            ("repl_backlog_histlen", on_disk.max(in_memory)),
+            ("repl_backlog_memory_bytes", in_memory),
+            ("repl_backlog_disk_first_offset", first),
+            ("repl_backlog_disk_bytes", on_disk),
+            ("repl_backlog_superseded_bytes", self.disk.superseded_bytes),
+        ]
+        .map(|(name, value)| (name, value.to_string()))
+    }
+}
