@@ -37,6 +37,8 @@ pub(crate) fn subscribe(
             marks.note_refused(client);
         } else if let NodeEvent::MixedCopyForced = event {
             marks.note_mixed_copy();
+        } else if let NodeEvent::BacklogRead { has_failed } = event {
+            marks.add_backlog_reads((1, has_failed.into()));
         }
         handle(name, event);
     })));

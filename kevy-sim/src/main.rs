@@ -451,6 +451,9 @@ impl Total {
             println!("{:>24} {}", mark.name(), self.marks.count(mark));
         }
         println!("{:>24} {}", "connection-moved", self.marks.moves());
+        let (reads, failed) = self.marks.backlog_reads();
+        println!("{:>24} {reads}", "backlog-read");
+        println!("{:>24} {failed}", "backlog-read-failed");
         for operation in Operation::ALL {
             println!(
                 "{:>24} {}",

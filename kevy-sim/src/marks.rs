@@ -250,6 +250,7 @@ pub struct Marks {
     mixed_copies: Cell<u32>,
     /// How often a connection has moved to another shard.
     moves: Cell<u64>,
+    backlog_reads: Cell<(u64, u64)>,
     /// The first error reply that nothing explains.
     unexpected: OnceCell<Violation>,
 }
@@ -262,6 +263,7 @@ impl Default for Marks {
             refused: RefCell::default(),
             mixed_copies: Cell::new(0),
             moves: Cell::new(0),
+            backlog_reads: Cell::default(),
             unexpected: OnceCell::new(),
         }
     }
@@ -291,6 +293,17 @@ impl Marks {
     /// How often a connection has moved to another shard.
     pub fn moves(&self) -> u64 {
         self.moves.get()
+    }
+
+    pub(crate) fn add_backlog_reads(&self, (reads, failed): (u64, u64)) {
+        let before = self.backlog_reads();
+        self.backlog_reads
+            .set((before.0 + reads, before.1 + failed));
+    }
+
+    /// How often a segment was read for a replica, and how often that failed.
+    pub fn backlog_reads(&self) -> (u64, u64) {
+        self.backlog_reads.get()
     }
 
     pub(crate) fn note_unexpected(&self, violation: Violation) {
@@ -323,6 +336,7 @@ impl Marks {
     /// Adds what another run met.
     pub fn add(&self, other: &Self) {
         self.moves.set(self.moves() + other.moves());
+        self.add_backlog_reads(other.backlog_reads());
         for mark in Mark::ALL {
             self.counts.borrow_mut()[mark as usize] += other.count(mark);
         }

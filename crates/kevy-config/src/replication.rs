@@ -36,7 +36,7 @@ pub struct Replication {
     pub listen_port_base: u16,
     /// `host:port`, the port being the primary's `listen_port_base`, or `redis://host:port`; set if and only if the node is a replica.
     pub upstream: Option<String>,
-    /// In bytes, all shards together.
+    /// In bytes.
     pub replication_buffer_size: u64,
     pub reconnect_window_ms: u64,
     /// Always true once resolved.

@@ -37,9 +37,10 @@ pub enum NodeEvent<'a> {
     /// The scrub has found a damaged file.
     DamageFound,
     /// A part of a segment was read for a replica that is behind the entries in memory.
-    BacklogRead,
-    /// Such a read has failed.
-    BacklogUnreadable(&'a str),
+    BacklogRead {
+        /// The part was missing or damaged.
+        has_failed: bool,
+    },
     /// A snapshot was written to disk.
     SnapshotSaved,
     /// A step of a snapshot has left a collection partly written.

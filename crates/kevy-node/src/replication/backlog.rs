@@ -111,9 +111,10 @@ impl Replication {
         let read = reader.handle(result, |offset, payload| {
             self.source.supply(link, offset, payload);
         });
-        env.emit(NodeEvent::BacklogRead);
+        env.emit(NodeEvent::BacklogRead {
+            has_failed: read.is_err(),
+        });
         let fault = read.err()?;
-        env.emit(NodeEvent::BacklogUnreadable(&fault));
         tracing::warn!(
             "Cannot read the backlog in {fault}. Replicas that need this part get a full sync"
         );
