@@ -20,7 +20,10 @@ fn replication(seed: u64) -> Options {
 
 #[test]
 fn replicas_are_what_their_primary_was_and_come_to_be_what_it_is() {
-    seeds::hold(replication, SEEDS, Mark::REPLICATED);
+    if let Some(met) = seeds::hold(replication, SEEDS, Mark::REPLICATED) {
+        let (reads, failed) = met.backlog_reads();
+        assert!(reads > failed, "no replica got entries from a segment");
+    }
 }
 
 #[test]

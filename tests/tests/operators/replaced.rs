@@ -83,13 +83,14 @@ fn a_replica_keeps_what_its_primary_never_had() {
         );
     }
 
-    // A restart empties the backlog, so a replica that is behind gets a full sync.
+    // A replica that is merely behind the backlog gets a full sync, and keeps no copy.
     replica.signal(Signal::STOP);
     primary.kill();
     primary.start_again();
     write(&primary, "MSET a 2 b 2");
     primary.kill();
     primary.start_again();
+    write(&primary, "CONFIG SET repl-backlog-size 1");
     replica.signal(Signal::CONT);
     await_same(&primary, &replica);
     assert_eq!(primary.count("sync_full"), 1);
