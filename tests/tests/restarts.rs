@@ -345,3 +345,26 @@ fn whoever_has_the_reply_of_an_exec_finds_those_served_whom_it_woke() {
         }
     }
 }
+
+#[test]
+fn writes_after_a_flush_or_a_swap_are_loaded_after_it() {
+    let mut server = start(2, empty());
+    for line in [
+        "SET gone 1",
+        "FLUSHALL",
+        "SET swapped 1",
+        "SWAPDB 0 1",
+        "MSET a 1 b 2",
+    ] {
+        assert_eq!(server.connect().run(line), Reply::ok());
+    }
+    let digest = server.connect().run("DEBUG DIGEST");
+    for threads in [1, 4] {
+        server = start(threads, server.stop(Signal::KILL).1);
+        assert_eq!(
+            server.connect().run("DEBUG DIGEST"),
+            digest,
+            "{threads} shards"
+        );
+    }
+}

@@ -22,7 +22,7 @@ fn bit_rot_in_any_file_is_found_and_replaced() {
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         value.expect("the field").to_owned()
     };
-    let files = ["1.manifest", ".snapshot", ".log", "kevy.layout"];
+    let files = [".manifest", ".snapshot", ".log", "kevy.layout"];
     for (round, suffix) in files.into_iter().enumerate() {
         let value = round.to_string().repeat(400_000);
         assert_eq!(client.ask(&["SET", "b", &value]), Reply::ok());

@@ -98,7 +98,7 @@ fn watchers_and_blocked_clients_hear_of_a_derived_key() {
 }
 
 #[test]
-fn a_replica_that_needs_values_gets_a_snapshot_and_then_values() {
+fn an_embedded_replica_rebuilds_the_results_from_small_records() {
     let primary = Node::primary(2, "");
     fill(&primary);
     derive(&primary);
@@ -115,12 +115,12 @@ fn a_replica_that_needs_values_gets_a_snapshot_and_then_values() {
         assert!(process::poll(is_same).is_some());
     };
     await_store();
-    assert_eq!(primary.count("sync_full"), 1);
+    assert_eq!(primary.count("sync_full"), 0);
 
     run(&mut primary.connect(), "ZADD {t}zset 7 new");
-    assert!(derive(&primary) > 100_000);
+    assert!(derive(&primary) < 2000);
     await_store();
-    assert_eq!(primary.count("sync_full"), 1);
+    assert_eq!(primary.count("sync_full"), 0);
 }
 
 #[test]

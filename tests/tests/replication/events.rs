@@ -23,7 +23,8 @@ const COMMANDS: &str = "
     GEOSEARCHSTORE y g FROMLONLAT 1 1 BYRADIUS 1 km; GEORADIUS g 1 1 1 km STORE y; ZPOPMAX y; XADD x 1-1 f v;
     XADD x MAXLEN 1 2-1 f v; XGROUP CREATE x g 0; XGROUP CREATE x2 g 0 MKSTREAM; COPY x x3; XGROUP SETID x g $;
     XSETID x 9-9; XDEL x 2-1; XTRIM x3 MINID 9; PFADD p a; PFADD p0; PFCOUNT p; EXPIRE p 100; PFMERGE p q; PFMERGE q p;
-    RESTORE r 0 @ap; RESTORE r 100000 @ap REPLACE; RESTORE r 100000 @g REPLACE; SET short x; BITOP NOT b short;";
+    RESTORE r 0 @ap; RESTORE r 100000 @ap REPLACE; RESTORE r 100000 @g REPLACE; SETRANGE big 9000 x; COPY big a REPLACE;
+    COPY big b REPLACE; RENAME a b; BITOP NOT a b; SET short x; BITOP NOT b short;";
 
 /// For each command its events, sorted by key: a replica applies its shards side by side.
 fn events(

@@ -147,7 +147,7 @@ fn a_message_is_not_delivered_again_and_none_is_kept_for_a_replica_that_is_away(
     client.run("PUBLISH c first");
     assert_eq!(hear(&mut listener), "message c first");
     proxy.cut();
-    primary.await_info("sync_partial_ok", "4");
+    primary.await_info("sync_partial_ok", "2");
     client.run("PUBLISH c second");
     assert_eq!(hear(&mut listener), "message c second");
 

@@ -110,3 +110,16 @@ fn a_reader_gets_the_contents_of_a_key_that_comes_from_another_shard() {
     await_same(&primary, &replica);
     assert_eq!(primary.count("sync_full"), 0);
 }
+
+#[test]
+fn a_reader_that_has_missed_a_derived_effect_gets_a_snapshot_and_then_values() {
+    let primary = Node::primary(2, "");
+    let mut client = primary.connect();
+    run(&mut client, "SETRANGE {b}source 50000 contents");
+    run(&mut client, "COPY {b}source {a}first");
+    let mut view = reader(&primary, 1, Position::empty());
+    assert!(catch_up(&mut view, &primary)[0].contains("contents"));
+    run(&mut client, "COPY {b}source {a}second");
+    assert!(catch_up(&mut view, &primary)[1].contains("contents"));
+    assert_eq!(primary.count("sync_full"), 1);
+}

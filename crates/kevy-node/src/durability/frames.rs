@@ -222,6 +222,11 @@ impl Log {
         self.answer_callers(self.stable());
     }
 
+    #[inline]
+    pub(super) fn has_callers(&self) -> bool {
+        !self.unsettled.callers.is_empty()
+    }
+
     /// Answers those who wait for no more of the log than up to `position`.
     #[inline]
     pub(super) fn answer_callers(&mut self, position: u64) {
@@ -243,7 +248,10 @@ impl Log {
             .pop_front_if(|(_, end)| *end <= stable)
             .is_some()
         {}
-        self.answer_callers(stable);
+        // A caller counts one answer from each shard, and this one is shard 0's.
+        if env.id().0 == 0 {
+            self.answer_callers(stable);
+        }
         let (settled, unsettled) = (self.settled(env), &mut self.unsettled);
         let mut last = None;
         while let Some(logged) = unsettled.epochs.pop_front_if(|of| of.end <= settled) {

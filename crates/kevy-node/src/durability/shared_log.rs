@@ -19,6 +19,7 @@ const HAS_FAULT: u8 = 1 << 2;
 const IS_CONGESTED: u8 = 1 << 3;
 const IS_SAVING: u8 = 1 << 4;
 const IS_RELOADING: u8 = 1 << 5;
+const HAS_CALLERS: u8 = 1 << 6;
 
 /// From this size on, entries that wait for the stream wake shard 0 although no replica is connected.
 const UNSTREAMED_BYTES: usize = 1024 * 1024;
@@ -67,6 +68,7 @@ impl Drop for LogGuard<'_> {
             | bit(log.awaits_replicas(), AWAITS_REPLICAS)
             | bit(log.fault().is_some(), HAS_FAULT)
             | bit(log.is_congested(), IS_CONGESTED)
+            | bit(log.has_callers(), HAS_CALLERS)
             | bit(log.is_saving(), IS_SAVING)
             | bit(log.is_reloading(), IS_RELOADING);
         if state != self.shared.state.load(Relaxed) || state & HAS_FAULT != 0 {
@@ -119,16 +121,16 @@ impl Durability {
         self.has_log
     }
 
-    /// Locks the log, if it is open.
+    /// Locks the log, if it is open. A shard that has stopped logging may still have to report the end of a write or a sync.
     #[inline]
     pub(crate) fn log(&self) -> Option<LogGuard<'_>> {
-        self.has_log.then(|| self.shared.log.lock())?
+        self.shared.log.lock()
     }
 
     /// The same on shard 0 alone, which does all that is not writing frames.
     #[inline]
     pub(crate) fn own_log(&self) -> Option<LogGuard<'_>> {
-        self.is_owner.then(|| self.log())?
+        (self.is_owner && self.has_log).then(|| self.log())?
     }
 
     /// Whether everything is to be durable before it is told (`appendfsync always`).
@@ -141,6 +143,12 @@ impl Durability {
     #[inline]
     pub(crate) fn awaits_replicas(&self) -> bool {
         self.shared.log.has(AWAITS_REPLICAS)
+    }
+
+    /// Whether shard 0 has to answer somebody once the log is durable.
+    #[inline]
+    pub(crate) fn has_callers(&self) -> bool {
+        self.shared.log.has(HAS_CALLERS)
     }
 
     /// Whether a snapshot is under way, or about to be.

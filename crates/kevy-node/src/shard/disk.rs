@@ -126,7 +126,9 @@ impl Shard {
     pub(super) fn advance_log(&mut self) {
         let is_first = self.env.id() == ShardId(0);
         let must_look = self.stores.owes_collection() || self.durability.is_gate_due();
-        if !(must_look || (is_first && self.replication.is_some())) {
+        if !(must_look
+            || (is_first && (self.replication.is_some() || self.durability.has_callers())))
+        {
             return;
         }
 

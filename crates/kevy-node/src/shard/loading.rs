@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::exec::{Sorter, Target};
 use crate::store::Replacement;
+use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::{DiskResult, LoadProgress, Loader};
 
 const AFTER_DAMAGE: &str = "Run `kevy check` on the data directory, or restore it from a backup";
@@ -27,7 +28,18 @@ impl Shard {
             return self.durability.handle_loading(&mut self.env, result);
         };
         match self.load_piece(loader, bytes, Target::Start) {
-            Ok(progress) => loading.note_read(&self.env, progress),
+            Ok(progress) => {
+                if progress == LoadProgress::Done {
+                    // On a full disk clients read before the log is open, and their reads must have no effects.
+                    for id in self.env.all_shards() {
+                        self.stores
+                            .get(id)
+                            .keyspace
+                            .set_expiry_mode(ExpiryMode::Hide);
+                    }
+                }
+                loading.note_read(&self.env, progress);
+            }
             Err(reason) => self.env.fail(reason),
         }
         self.durability.put_loading(loading);

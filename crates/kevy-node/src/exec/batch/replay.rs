@@ -15,7 +15,7 @@ use kevy_log::epochs::Records;
 use kevy_log::routing::{Keyspaces, Route, route, with_loans};
 use kevy_log::{Effect, Replayer, changes_libraries};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Requests, key_of_effect, split_effect};
+use kevy_proto::log::{DERIVE, Requests, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
 use kevy_replicate::Incoming;
 use parking_lot::Mutex;
@@ -114,9 +114,10 @@ impl Shard {
             // A reload keeps the libraries, and a full sync replaces them at its end.
             Route::Libraries if target != Target::Start => {}
             Route::Libraries => self.replay_libraries(target, effect),
-            Route::One(id) if map.shards() == 1 => {
+            // A single store queues nothing, because later effects would overtake it.
+            _ if map.shards() == 1 => {
                 self.own_store();
-                self.apply_effects(id, target, &Requests::encoded(1, encoded));
+                self.apply_effects(ShardId(0), target, &Requests::encoded(1, encoded));
             }
             Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => sorter.push(id, encoded),
             Route::Every => self
@@ -240,21 +241,30 @@ impl Shard {
                 });
             }
         }
+        self.announce_routed(target);
         self.end_unit(&mut Dependencies::default());
         self.stores.release();
     }
 
-    /// Applies one effect while all stores are latched.
+    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] tells the observers later, because a label may still
+    /// rename the effect's event.
     fn apply_routed(&mut self, route: Route, target: Target, effect: Args<'_>, encoded: &[u8]) {
         let (map, requests) = (self.env.map(), Requests::encoded(1, encoded));
         match route {
-            Route::One(id) => self.apply_effects(id, target, &requests),
+            Route::One(id) => self.carry_out_effects(id, target, &requests),
             Route::Libraries => self.replay_libraries(target, effect),
-            Route::Every => self
-                .env
-                .all_shards()
-                .for_each(|id| self.apply_effects(id, target, &requests)),
+            Route::Every => {
+                self.announce_routed(target);
+                for id in self.env.all_shards() {
+                    self.apply_effects(id, target, &requests);
+                }
+            }
             Route::Borrowing(host) => {
+                // A rename has no label. The host notes its event for the new key, which must keep its place among that key's others.
+                let is_rename = split_effect(effect).1.at(0) != DERIVE;
+                if is_rename {
+                    self.announce_routed(target);
+                }
                 with_loans(&mut Latched(self, target), (map, host), effect, |latched| {
                     latched.0.carry_out_effects(host, target, &requests);
                 });
@@ -262,9 +272,21 @@ impl Shard {
                     for id in kevy_log::routing::lenders(map, effect) {
                         self.stores.get(id).log.show(epoch);
                     }
-                    self.clients
-                        .announce_effects_by_key(&self.env, &mut self.stores, host, None);
                 }
+                if is_rename {
+                    self.announce_routed(target);
+                }
+            }
+        }
+    }
+
+    /// Tells the observers of all stores what [`Shard::apply_routed`] has done.
+    fn announce_routed(&mut self, target: Target) {
+        if matches!(target, Target::Stream(_)) {
+            for id in self.env.all_shards() {
+                self.clients
+                    .announce_effects_by_key(&self.env, &mut self.stores, id, None);
+                self.stores.get(id).keyspace.begin_entry();
             }
         }
     }
@@ -282,6 +304,7 @@ impl Shard {
         if matches!(target, Target::Stream(_)) {
             self.clients
                 .announce_effects(&self.env, &mut self.stores, id, None);
+            self.stores.get(id).keyspace.begin_entry();
         }
     }
 
@@ -312,7 +335,6 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        store.keyspace.begin_entry();
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
