@@ -103,7 +103,7 @@ impl Process {
         {
             for effects in closed.stores() {
                 effects.for_each(|effect| {
-                    log.push((closed.epoch(), effect.at(0)[0], effect.at(0)[1]))
+                    log.push((closed.epoch(), effect.at(0)[0], effect.at(0)[1]));
                 });
             }
             closed.clear();

@@ -417,7 +417,6 @@ impl ProxySync {
 ///
 /// # Errors
 /// Never.
-#[expect(clippy::unused_async, reason = "the released signature")]
 pub async fn keep_shard_count(
     _disk: &mut impl kevy_log::Disk,
     _settings: &mut kevy_config::Settings,

@@ -26,11 +26,14 @@ pub(super) fn leave_core_of_shard() {
     let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
 }
 
+/// A file to sync, and the doorbell of the shard that has asked.
+type Request = (Arc<File>, Bell);
+
 /// The thread of the process, which ends once this and every [`Syncer`] are dropped.
 #[derive(Debug, Default)]
 pub(crate) struct SyncThread {
     /// The log has one sync at a time.
-    requests: Mutex<Option<Sender<(Arc<File>, Bell)>>>,
+    requests: Mutex<Option<Sender<Request>>>,
     outcome: Arc<Outcome>,
 }
 
@@ -45,7 +48,7 @@ struct Outcome {
 
 /// One shard's end of the thread.
 pub(crate) struct Syncer {
-    requests: Sender<(Arc<File>, Bell)>,
+    requests: Sender<Request>,
     outcome: Arc<Outcome>,
     bell: Bell,
     /// When this shard last began a sync, and how many results had been taken before.
@@ -58,12 +61,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SyncThread {
-    fn start(&self) -> io::Result<Sender<(Arc<File>, Bell)>> {
+    fn start(&self) -> io::Result<Sender<Request>> {
         let mut known = lock(&self.requests);
         if let Some(requests) = &*known {
             return Ok(requests.clone());
         }
-        let (requests, requested) = channel::<(Arc<File>, Bell)>();
+        let (requests, requested) = channel::<Request>();
         let outcome = Arc::clone(&self.outcome);
         let work = move || {
             leave_core_of_shard();

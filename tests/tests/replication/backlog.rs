@@ -30,8 +30,8 @@ fn save(node: &Node) {
 
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(directory)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
+        .expect("a directory")
+        .map(|entry| entry.expect("an entry").path());
     paths
         .filter(|path| path.extension().is_some_and(|of| of == extension))
         .collect()

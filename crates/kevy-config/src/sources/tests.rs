@@ -303,7 +303,7 @@ fn a_primary_and_its_replica_are_read_from_the_file() {
     assert_eq!(settings.replication_port_base(), 17_000);
 }
 
-const REPLICATION_FAULTS: [(&str, &str); 14] = [
+const REPLICATION_FAULTS: [(&str, &str); 12] = [
     (
         "replica_read_only = false",
         "2: [replication] replica_read_only = false: kevy's replicas are always read-only; give true",

@@ -70,7 +70,7 @@ impl Log {
                 "nothing pins an epoch"
             );
             journal.append(now.monotonic, time_of_frame(now), |out| {
-                closed.push_entry(out)
+                closed.push_entry(out);
             });
             closed.clear();
         }

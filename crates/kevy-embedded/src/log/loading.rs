@@ -86,7 +86,7 @@ impl Loading {
         match route(self.map, effect) {
             Route::Libraries => self.libraries.push(RequestBuffer::from_args(effect)),
             Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => {
-                self.shares[id.index()].extend(request)
+                self.shares[id.index()].extend(request);
             }
             Route::One(_) | Route::Borrowing(_) | Route::Every => {
                 self.apply_shares();

@@ -70,7 +70,7 @@ fn reach_of(core: &Core, entry: &Requests<'_>) -> Result<Reach, String> {
             Route::Every => needs_all = true,
             Route::One(id) => owners.push(id),
             Route::Borrowing(id) => {
-                owners.extend(lenders(core.map, effect).into_iter().chain([id]))
+                owners.extend(lenders(core.map, effect).into_iter().chain([id]));
             }
         }
         if let Err(error) = Effect::parse(effect) {

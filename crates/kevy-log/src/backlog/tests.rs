@@ -108,7 +108,7 @@ impl Node {
         while let Some(read) = reader.poll(&self.journal, from + entries.len() as u64, most_bytes) {
             let result = at_once(self.disk.perform(&read.file, read.action));
             reader.handle(result, |offset, payload| {
-                entries.extend((offset >= from).then_some(payload))
+                entries.extend((offset >= from).then_some(payload));
             })?;
         }
         Ok(entries)

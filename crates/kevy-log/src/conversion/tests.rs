@@ -38,7 +38,7 @@ fn drain(journal: &mut Journal, disk: &mut MemoryDisk) {
 fn log(journal: &mut Journal, disk: &mut MemoryDisk, line: &str) {
     let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
     journal.append(NOW, 1, |out| {
-        push_effects(out, [request.args()].into_iter())
+        push_effects(out, [request.args()].into_iter());
     });
     drain(journal, disk);
 }
@@ -66,7 +66,7 @@ fn running() -> (Vec<Journal>, MemoryDisk) {
         let mut journal = Journal::new(config, SyncPolicy::Always, 0, Survey::default(), 0, NOW);
         let history = History::begin(HistoryId(9), Epoch(3), 0);
         journal.append(NOW, 1, |out| {
-            push_position(out, &Position { history, offset: 0 })
+            push_position(out, &Position { history, offset: 0 });
         });
         for line in lines {
             log(&mut journal, &mut disk, line);

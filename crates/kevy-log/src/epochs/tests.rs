@@ -15,7 +15,7 @@ fn records(words: &str) -> Records {
             None => records.push(request(word).args()),
             Some((number, "")) => records.push_barrier(number.parse().unwrap(), None),
             Some((number, name)) => {
-                records.push_barrier(number.parse().unwrap(), Some(request(name).args()))
+                records.push_barrier(number.parse().unwrap(), Some(request(name).args()));
             }
         }
     }

@@ -187,7 +187,7 @@ impl SharedWalk {
         match progress {
             SnapshotProgress::Running => {}
             SnapshotProgress::Complete(keys) => {
-                (queue.left, queue.keys) = (queue.left - 1, queue.keys + keys)
+                (queue.left, queue.keys) = (queue.left - 1, queue.keys + keys);
             }
             SnapshotProgress::Gone => queue.is_gone = true,
         }

@@ -15,13 +15,13 @@ pub(super) fn log_effect(effect: &Effect) {
             tracing::info!("Starting an election for epoch {epoch}");
         }
         Effect::Won { epoch, missing } if missing.is_empty() => {
-            tracing::info!("Won the election for epoch {epoch}")
+            tracing::info!("Won the election for epoch {epoch}");
         }
         Effect::Won { epoch, .. } => {
-            tracing::info!("Won the election for epoch {epoch}; catching up before it opens")
+            tracing::info!("Won the election for epoch {epoch}; catching up before it opens");
         }
         Effect::CatchUp { epoch, .. } => {
-            tracing::info!("Catching up from other members before epoch {epoch} opens")
+            tracing::info!("Catching up from other members before epoch {epoch} opens");
         }
         Effect::OpenWrites { epoch } => tracing::info!("Serving as primary of epoch {epoch}"),
         Effect::Fence { epoch } => tracing::warn!(

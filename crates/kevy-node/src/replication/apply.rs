@@ -76,7 +76,7 @@ impl Replication {
             }
             SinkEffect::Disconnect(link) => self.close_upstream(cx.env, link),
             SinkEffect::Attached { full: true, .. } => {
-                tracing::info!("Full sync: the primary sends a snapshot")
+                tracing::info!("Full sync: the primary sends a snapshot");
             }
             SinkEffect::Attached { history, .. } => {
                 tracing::info!("Partial resync: continuing from this node's offset");

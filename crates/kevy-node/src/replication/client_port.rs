@@ -67,7 +67,7 @@ mod tests {
     fn the_answer_is_stripped_however_it_is_split() {
         let input = b"+OK\r\n+ACK";
         for at in 0..=input.len() {
-            let (mut preamble, _) = Preamble::begin(ShardId(1));
+            let (mut preamble, _) = Preamble::begin();
             let first = preamble.strip(&input[..at]);
             assert_eq!(preamble.is_over(), at >= ACCEPTED.len());
             assert_eq!([first, preamble.strip(&input[at..])].concat(), b"+ACK");
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn an_error_reaches_the_sink() {
-        let (mut preamble, _) = Preamble::begin(ShardId(1));
+        let (mut preamble, _) = Preamble::begin();
         assert_eq!(preamble.strip(b"-LOADING\r\n"), b"-LOADING\r\n");
     }
 }

@@ -68,11 +68,14 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
-            Query::Reload { .. } | Query::Save(..) if self.env.id() != ShardId(0) => Answer::Done,
+            // Shard 0 decides; the others only answer that they were asked.
+            Query::Reload { .. } | Query::Save(..) | Query::ChangeRole(_) | Query::Scopes(_)
+                if self.env.id() != ShardId(0) =>
+            {
+                Answer::Done
+            }
             Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
-            // Shard 0 decides; the others only answer that they were asked.
-            Query::ChangeRole(_) | Query::Scopes(_) if self.env.id() != ShardId(0) => Answer::Done,
             Query::ChangeRole(wish) => return self.change_role(caller, &wish),
             Query::Scopes(request) => return self.request_of_scopes(caller, request),
             Query::AwaitReplicas(question, until) => {

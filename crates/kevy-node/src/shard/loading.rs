@@ -140,7 +140,7 @@ impl Shard {
         self.stores.drop_replacements(&self.env, WHY);
         if let Some(result) = result {
             self.with_own_log(|log, _, _| {
-                log.end_reload(result.as_ref().copied().map_err(String::as_str))
+                log.end_reload(result.as_ref().copied().map_err(String::as_str));
             });
         }
     }

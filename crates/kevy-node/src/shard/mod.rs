@@ -89,6 +89,7 @@ pub struct Shard {
 
 /// What a shard keeps between its start and its end that is no part's.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Lifecycle {
     /// Messages that are not handled yet. They wait here before the shard has joined, and beside a slow script.
     deferred: VecDeque<(ShardId, Message)>,

@@ -105,14 +105,14 @@ impl Shard {
             .walks()
             .begin(&mut self.env, &mut self.stores, None, true);
         self.with_own_log(|log, env, _| {
-            log.begin_saving(env, (walk, changes), &libraries, kind, position)
+            log.begin_saving(env, (walk, changes), &libraries, kind, position);
         });
     }
 
     pub(super) fn end_snapshot(&mut self, fault: Option<&DiskFault>) {
         self.with_own_log(|log, env, _| log.end_snapshot(env, fault));
         self.with_replication(|replication, cx| {
-            replication.install_written(cx.env, fault.is_none())
+            replication.install_written(cx.env, fault.is_none());
         });
     }
 

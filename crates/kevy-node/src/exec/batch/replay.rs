@@ -196,10 +196,10 @@ impl Shard {
                 .requests()
                 .walk(|effect, encoded| match route(map, effect) {
                     Route::One(id) if encoded.len() < LONG_EFFECT_BYTES && !needs_all => {
-                        sorter.push(id, encoded)
+                        sorter.push(id, encoded);
                     }
                     Route::One(_) | Route::Borrowing(_) | Route::Every | Route::Libraries => {
-                        needs_all = true
+                        needs_all = true;
                     }
                 });
         }
@@ -237,7 +237,7 @@ impl Shard {
                 self.apply_effects(ShardId(0), target, &requests);
             } else {
                 requests.walk(|effect, encoded| {
-                    self.apply_routed(route(map, effect), target, effect, encoded)
+                    self.apply_routed(route(map, effect), target, effect, encoded);
                 });
             }
         }

@@ -121,7 +121,6 @@ impl From<Reply> for Answer {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
 impl Query {
     /// Whether it waits for the log or the stream, which only shard 0 is asked for.
     pub(crate) fn is_for_stream(&self) -> bool {
@@ -129,6 +128,7 @@ impl Query {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
 impl Answer {
     /// The keys it names.
     pub fn keys(self) -> Vec<Vec<u8>> {

@@ -136,7 +136,7 @@ impl Shard {
         let id = self.env.new_transaction_id();
         match &asking.question {
             Question::Query(query) if query.is_for_stream() => {
-                self.send(ShardId(0), Message::Ask(id, query.clone()))
+                self.send(ShardId(0), Message::Ask(id, query.clone()));
             }
             Question::Query(query) => {
                 self.broadcast(|| Message::Ask(id, query.clone()));

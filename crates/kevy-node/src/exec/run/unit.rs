@@ -255,12 +255,12 @@ impl Shard {
             return self.exec.unit.dependencies.add(epoch, view);
         }
         let open = self.stores.lanes().pin(1);
-        let queued = self
+        let pinned = self
             .stores
             .held()
             .iter()
             .filter_map(|id| queues.first_pinned(*id));
-        self.commit_held(queued.fold(open, u64::min));
+        self.commit_held(pinned.fold(open, u64::min));
         self.stores.unpin(open);
     }
 

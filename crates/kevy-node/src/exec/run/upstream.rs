@@ -65,7 +65,8 @@ impl Shard {
         let has_due_fields = self.has_due_late_fields();
         let has_work = |of: &Replication| of.has_redis_work(has_due_fields);
         self.replication.as_deref().is_some_and(has_work)
-            && !(self.durability.is_log_congested() || self.durability.has_log_fault())
+            && !self.durability.is_log_congested()
+            && !self.durability.has_log_fault()
             && !self.stores.admission_elsewhere().is_congested
             && !self.stores.backpressure().is_on()
             && !self.is_closed()
