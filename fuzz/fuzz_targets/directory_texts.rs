@@ -38,6 +38,7 @@ fn check_texts(text: &str) {
         round_trip::<manifest::Layout>(&text);
         round_trip::<manifest::Manifest>(&text);
         round_trip::<checkpoint::Checkpoint>(&text);
+        segments::check_backlog(&text);
     }
     let checksum = kevy_proto::log::checksum(text.as_bytes());
     let file = format!("{text}crc32c {checksum:08x}\n");

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::routing::{lenders, replay_routed, route};
-use kevy_log::{Files, Loader, Manifest};
+use kevy_log::{Files, Loader, Manifest, SnapshotFile};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{
     FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, encode_frame, push_effects,
@@ -31,6 +31,20 @@ pub fn check(data: &[u8]) {
     load(&segment(lines().map(BytesMut::from)));
     // The input itself is a torn tail there.
     load(&[&segment(lines().map(effect)), data].concat());
+}
+
+/// Reads `text` as the index of the segments before snapshot 7.
+pub fn check_backlog(text: &str) {
+    let manifest = Manifest {
+        shard: ShardId(0),
+        shards: 1,
+        snapshot: Some(SnapshotFile {
+            number: 7,
+            position: 9000,
+        }),
+        segments: (7, 7),
+    };
+    Loader::new(Files { generation: 1 }, manifest).index_backlog(4096, text.as_bytes());
 }
 
 fn segment(frames: impl Iterator<Item = BytesMut>) -> Vec<u8> {
@@ -72,6 +86,7 @@ fn load(file: &[u8]) {
     for store in nodes.iter_mut().flatten() {
         store.set_expiry_mode(ExpiryMode::Ignore);
     }
+    loader.index_backlog(4096, &[]);
     let _ = loader.handle_piece(file, |requests| {
         requests.walk(|effect, encoded| {
             route(SlotMap::new(SHARDS), effect);
