@@ -1,6 +1,8 @@
 //! Where the log and the stream meet: each entry of the log is one of the stream, and the log says where it began to count.
 
+use super::backlog::tail_bytes;
 use super::messages::NodeMessage;
+use super::pacing::SEND_BYTES;
 use super::{Context, Replication, Role};
 use crate::base::Env;
 use crate::durability::{Appended, Log};
@@ -101,7 +103,13 @@ impl Replication {
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
         // Replicas get nothing that a restart could take from the primary.
         let safe = (self.marks.offset_at(log.safe()), log.safe());
-        let sendable = self.pacing.release(safe, !is_paced, now);
+        // What is held back must stay in the memory of a small backlog.
+        let most_bytes = if is_paced {
+            SEND_BYTES.min(tail_bytes(cx.env) as u64 / 4)
+        } else {
+            0
+        };
+        let sendable = self.pacing.release(safe, most_bytes, now);
         log.set_has_readers(
             awaits_replicas || (self.source.has_links() && self.pacing.deadline().is_none()),
         );

@@ -4,7 +4,7 @@ use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;
 
 /// So much of the log is worth a send of its own.
-const SEND_BYTES: u64 = 256 * 1024;
+pub(super) const SEND_BYTES: u64 = 256 * 1024;
 
 /// How far the stream may be sent.
 #[derive(Debug, Default)]
@@ -18,20 +18,21 @@ pub(super) struct Pacing {
 
 impl Pacing {
     /// The log is safe up to `position`, which covers the entries up to `offset`. Returns the last entry that may be sent.
+    /// Less than `most_bytes` are held back.
     pub(super) fn release(
         &mut self,
         (offset, position): (u64, u64),
-        is_awaited: bool,
+        most_bytes: u64,
         now: Instant,
     ) -> u64 {
         let is_due =
-            is_awaited || now >= self.pacer.ready_at() || position >= self.released.1 + SEND_BYTES;
+            now >= self.pacer.ready_at() || position.saturating_sub(self.released.1) >= most_bytes;
         // A failed sync takes the safe end of the log back.
         if offset < self.released.0 || (offset > self.released.0 && is_due) {
             self.released = (offset, position);
             self.pacer.note_send(now);
         }
-        self.rests_until = Some(self.pacer.ready_at()).filter(|at| *at > now && !is_awaited);
+        self.rests_until = Some(self.pacer.ready_at()).filter(|at| *at > now && most_bytes > 0);
         self.released.0
     }
 
@@ -49,13 +50,16 @@ mod tests {
     #[test]
     fn entries_wait_for_the_interval_unless_they_are_awaited_or_large() {
         let (mut pacing, now) = (Pacing::default(), Instant::default());
-        let sent = (1..=20).map(|offset| pacing.release((offset, offset), false, now));
+        let sent = (1..=20).map(|offset| pacing.release((offset, offset), SEND_BYTES, now));
         assert_eq!(sent.max(), Some(8));
         assert_eq!(pacing.deadline(), Some(now + SEND_INTERVAL));
-        assert_eq!(pacing.release((21, 21), true, now), 21);
-        assert_eq!(pacing.release((22, 22), false, now), 21);
-        assert_eq!(pacing.release((23, 21 + SEND_BYTES), false, now), 23);
-        assert_eq!(pacing.release((22, 22), false, now), 22);
-        assert_eq!(pacing.release((24, 24), false, now + SEND_INTERVAL), 24);
+        assert_eq!(pacing.release((21, 21), 0, now), 21);
+        assert_eq!(pacing.release((22, 22), SEND_BYTES, now), 21);
+        assert_eq!(pacing.release((23, 21 + SEND_BYTES), SEND_BYTES, now), 23);
+        assert_eq!(pacing.release((22, 22), SEND_BYTES, now), 22);
+        assert_eq!(
+            pacing.release((24, 24), SEND_BYTES, now + SEND_INTERVAL),
+            24
+        );
     }
 }
