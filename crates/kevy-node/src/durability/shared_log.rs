@@ -183,12 +183,6 @@ impl Durability {
             .then(|| fault().or_else(|| self.startup_fault().cloned()))?
     }
 
-    /// Whether this shard has used the log last, and so has to see to its next write or sync.
-    #[inline]
-    pub(crate) fn attends_log(&self) -> bool {
-        self.is_owner || self.is_attending
-    }
-
     /// This shard has collected commits, or has learned that an operation has ended.
     #[inline]
     pub(crate) fn attend_log(&mut self) {
@@ -197,10 +191,11 @@ impl Durability {
 
     /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
-        if !self.attends_log() {
+        let now = env.now().monotonic;
+        // The shard that has used the log last sees to its next write or sync, because shard 0 may be in a slow command.
+        if !(self.is_owner || self.is_attending || self.log_deadline.is_some_and(|at| at <= now)) {
             return None;
         }
-        let now = env.now().monotonic;
         self.log_deadline = None;
         self.is_attending = false;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;

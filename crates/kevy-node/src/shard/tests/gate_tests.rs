@@ -26,3 +26,20 @@ fn a_read_does_not_show_a_write_before_it_is_logged() {
         }
     }
 }
+
+#[test]
+fn every_shard_sleeps_once_its_writes_are_durable() {
+    for fsync in [AppendFsync::Always, AppendFsync::Everysec, AppendFsync::No] {
+        let mut durable = Durable::start(3, fsync, MemoryDisk::default(), 2);
+        let client = durable.process.connect(2, 0, Door::Main);
+        // The first write is synced at once, and the second a second later.
+        for _ in 0..2 {
+            durable.process.ask(client, "SET a 1");
+            durable.turn();
+        }
+        durable.run();
+        for shard in &durable.process.shards {
+            assert!(shard.deadline() > shard.env.now().monotonic, "{fsync:?}");
+        }
+    }
+}
