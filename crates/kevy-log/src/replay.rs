@@ -93,7 +93,12 @@ pub(super) fn replay_selected(
     let mut effects = Effects::off();
     let mut replayer = Replayer::default();
     let (mut failed, selected) = (None, keyspace.database());
+    let (mut keys, mut count) = (requests.first_arguments(), 0_usize);
     requests.for_each(|args| {
+        if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) && requests.len() > 1 {
+            keyspace.prefetch_keys(&mut keys);
+        }
+        count += 1;
         if is_label(args) || !selects(args) {
             return;
         }

@@ -6,8 +6,9 @@ use super::operation::DiskAction;
 use super::pieces::{self, framed, in_frames};
 use bytes::Bytes;
 use kevy_proto::log::{
-    FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun, push_earlier_runs_settled,
-    push_effects, push_position, push_snapshot_begin, push_snapshot_end,
+    FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun,
+    push_earlier_runs_settled, push_effects, push_encoded_effects, push_position,
+    push_snapshot_begin, push_snapshot_end,
 };
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
@@ -98,6 +99,19 @@ impl SnapshotWriter {
             if self.next_frame.entries().len() >= WAITING_BYTES {
                 self.seal_frame();
             }
+        }
+    }
+
+    /// The same for effects that are encoded already. They become one entry, unless that would make a long frame.
+    pub(crate) fn push_encoded(&mut self, effects: &Requests<'_>) {
+        if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {
+            return effects.for_each(|effect| self.push(std::iter::once(effect)));
+        }
+        self.next_frame.reserve(effects.bytes().len());
+        self.next_frame
+            .append(|out| push_encoded_effects(out, effects));
+        if self.next_frame.entries().len() >= WAITING_BYTES {
+            self.seal_frame();
         }
     }
 

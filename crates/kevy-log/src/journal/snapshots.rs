@@ -4,7 +4,7 @@ use super::{Chore, Journal};
 use crate::manifest::{Manifest, SnapshotFile};
 use crate::operation::{DiskOperation, DiskTask};
 use crate::snapshot::SnapshotWriter;
-use kevy_proto::log::FileKind;
+use kevy_proto::log::{FileKind, Requests};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
 use std::sync::Arc;
@@ -74,6 +74,14 @@ impl Journal {
     pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.push(effects);
+        }
+    }
+
+    /// The same for effects that are encoded already.
+    #[doc(hidden)]
+    pub fn push_encoded_entries(&mut self, effects: &Requests<'_>) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.push_encoded(effects);
         }
     }
 

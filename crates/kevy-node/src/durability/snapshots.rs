@@ -195,7 +195,7 @@ impl Log {
         while self.journal.wants_entries()
             && let Some(walk) = &self.snapshots.walk
         {
-            match walk.poll(|effects| self.journal.push_entries(effects.iter())) {
+            match walk.poll(|effects| self.journal.push_encoded_entries(&effects.encoded())) {
                 Walked::Step => {}
                 Walked::Nothing => return,
                 Walked::Complete(keys) => {

@@ -110,15 +110,20 @@ impl Shard {
     /// Sorts effects that nobody reads yet, or applies them. [`Shard::queue_sorted`] must follow.
     pub(crate) fn sort_effects(&mut self, sorter: &mut Sorter, requests: &Requests<'_>) {
         let (map, target) = (self.env.map(), sorter.target);
+        if map.shards() == 1 {
+            // A single store needs no sorting, and skips what concerns the libraries.
+            requests.for_each(|effect| {
+                if target == Target::Start && changes_libraries(effect) {
+                    self.replay_libraries(target, effect);
+                }
+            });
+            self.own_store();
+            return self.apply_effects(ShardId(0), target, requests);
+        }
         requests.walk(|effect, encoded| match route(map, effect) {
             // A reload keeps the libraries, and a full sync replaces them at its end.
             Route::Libraries if target != Target::Start => {}
             Route::Libraries => self.replay_libraries(target, effect),
-            // A single store queues nothing, because later effects would overtake it.
-            _ if map.shards() == 1 => {
-                self.own_store();
-                self.apply_effects(ShardId(0), target, &Requests::encoded(1, encoded));
-            }
             Route::One(id) if encoded.len() < LONG_EFFECT_BYTES => sorter.push(id, encoded),
             Route::Every => self
                 .env
