@@ -17,12 +17,16 @@ fn ports_of(slots: &Reply) -> Vec<Vec<u16>> {
 }
 
 fn await_slots(members: &Members, asked: usize, order: &[usize]) {
-    let mut expected = vec![Vec::new(); members.threads(order[0]).into()];
-    for &index in order {
-        for (shard, range) in (0..members.threads(index)).zip((0..expected.len()).cycle()) {
-            expected[range].push(members.shard_port(index, shard));
-        }
-    }
+    let masters = members.threads(order[0]);
+    let range = |master: u16| {
+        let overlapping = |&index: &usize| {
+            let count = members.threads(index);
+            let shards = master * count / masters..((master + 1) * count).div_ceil(masters);
+            shards.map(move |shard| members.shard_port(index, shard))
+        };
+        order.iter().flat_map(overlapping).collect()
+    };
+    let expected: Vec<Vec<u16>> = (0..masters).map(range).collect();
     members.await_reply(asked, "CLUSTER SLOTS", |reply| ports_of(reply) == expected);
 }
 

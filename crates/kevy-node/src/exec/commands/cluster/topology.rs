@@ -1,5 +1,4 @@
-//! The nodes that `CLUSTER` shows. Each shard of the primary is a master, and the same shard of each follower is its replica.
-//! A follower with more shards than the primary begins again at the first master.
+//! The nodes that `CLUSTER` shows. Each shard of the primary is a master, and the followers' shards with the same slots are its replicas.
 
 use super::super::{Answered, Outcome};
 use crate::base::Door;
@@ -20,6 +19,7 @@ struct Node {
     host: String,
     port: u16,
     is_up: bool,
+    first_slot: u16,
 }
 
 /// The nodes that hold one range of slots.
@@ -28,6 +28,7 @@ struct Range {
     /// Grows with each election, so that the newer of two claims to the slots wins.
     config_epoch: u64,
     master: Node,
+    /// All shards of followers that own some of the slots. Clients expect a failover to lead to one of these.
     replicas: Vec<Node>,
 }
 
@@ -66,10 +67,12 @@ impl Topology {
             .as_ref()
             .map_or(shard.env.map(), |view| view.master().map);
         let range = |id: ShardId| {
+            let slots = map.range(id);
             let node = |member: &MemberView, id, is_up| Node {
                 id: node_id(Some(member.id.as_str()), id),
                 host: member.host.clone(),
                 port: member.shard_port(id),
+                first_slot: *member.map.range(id).start(),
                 is_up,
             };
             let (master, replicas) = if let Some(view) = &view {
@@ -77,7 +80,8 @@ impl Topology {
                     .replicas()
                     .filter(|member| member.is_in_cluster)
                     .flat_map(|member| {
-                        let shards = (id.0..member.map.shards()).step_by(map.shards().into());
+                        let shards =
+                            member.map.owner(*slots.start()).0..=member.map.owner(*slots.end()).0;
                         shards.map(move |shard| node(member, ShardId(shard), member.is_up))
                     });
                 (
@@ -92,13 +96,14 @@ impl Topology {
                         id,
                         host,
                         port,
+                        first_slot: *slots.start(),
                         is_up,
                     },
                     Vec::new(),
                 )
             };
             Range {
-                slots: map.range(id),
+                slots,
                 config_epoch: first_epoch.saturating_add(u64::from(id.0) + 1),
                 master,
                 replicas,
@@ -111,7 +116,7 @@ impl Topology {
         };
         Ok(Self {
             ranges: (0..map.shards()).map(ShardId).map(range).collect(),
-            own_range: ShardId(own_shard.0 % map.shards()),
+            own_range: map.owner(*shard.env.map().range(own_shard).start()),
             own_id: node_id(name, own_shard),
         })
     }
@@ -141,9 +146,10 @@ impl Topology {
 }
 
 impl Range {
-    /// The master first.
+    /// The master first. A node can have only one master, which is that of its first slot.
     fn nodes(&self) -> impl Iterator<Item = &Node> {
-        [&self.master].into_iter().chain(&self.replicas)
+        let all = [&self.master].into_iter().chain(&self.replicas);
+        all.filter(|node| self.slots.contains(&node.first_slot))
     }
 }
 
@@ -238,8 +244,8 @@ pub(super) fn replicas(
         return Err(ErrorReply::text("ERR The specified node is not a master"));
     }
     let mut reply = Encoder::new(reply, session.client.version);
-    reply.array(range.replicas.len());
-    for node in &range.replicas {
+    reply.array(range.nodes().count() - 1);
+    for node in range.nodes().skip(1) {
         reply.bulk(topology.line(range, node).as_bytes());
     }
     Ok(Outcome::Replied)
