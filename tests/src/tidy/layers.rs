@@ -207,6 +207,7 @@ const LAYERS: &[Layer] = &[
         directory: "fuzz",
         may_import: &[
             "kevy-config",
+            "kevy-log",
             "kevy-lua",
             "kevy-proto",
             "kevy-engine",

@@ -22,7 +22,10 @@ const ROOT_FILES: &[&str] = &["compat.rs", "lib.rs", "log.rs"];
 
 /// The only files that may name `compat`: a released enum cannot lose a variant, nor a module a name.
 const WITH_RELEASED_NAMES: &[&str] = &[
+    "durability/mod.rs",
     "exec/control/message.rs",
+    "exec/control/restart.rs",
+    "replication/messages.rs",
     "scopes/messages.rs",
     "shard/mod.rs",
 ];

@@ -143,7 +143,7 @@ impl Shard {
     }
 
     /// On shard 0: logs every commit so far, and puts it into the stream. Latches may be released.
-    pub(crate) fn log_all(&mut self) {
+    pub(super) fn log_all(&mut self) {
         let epoch = self.stores.lanes().open();
         for _ in 0..PIN_ROUNDS {
             let is_logged = self.with_own_log(|log, env, stores| {
