@@ -86,6 +86,8 @@ pub(super) struct Walker {
     last_turn: Duration,
     /// The memory of the keys when the walk began.
     used_bytes_before: usize,
+    /// The queue was full at its last step.
+    is_paused: bool,
     /// The queue is full, and the store is at its limit.
     is_full: bool,
 }
@@ -206,6 +208,12 @@ impl Durability {
         has_changed.then(Instant::default).or(self.walker.due)
     }
 
+    /// Whether that is now. A walk that waits for room looks in every turn, because clients may have reached the store's limit.
+    #[inline]
+    pub(crate) fn is_walk_due(&self, now: Instant) -> bool {
+        self.walker.is_paused || self.walk_deadline().is_some_and(|at| at <= now)
+    }
+
     /// Whether the walk holds so much back that clients must wait.
     #[inline]
     pub(crate) fn is_walk_congested(&self) -> bool {
@@ -246,9 +254,9 @@ impl Durability {
             return false;
         }
         // While the walk pauses, what clients touch is still written ahead.
-        let is_paused = queue.bytes >= QUEUED_BYTES;
-        walker.is_full = is_paused && queue.is_for_file && is_at_limit(env, store);
-        if is_paused {
+        walker.is_paused = queue.bytes >= QUEUED_BYTES;
+        walker.is_full = walker.is_paused && queue.is_for_file && is_at_limit(env, store);
+        if walker.is_paused {
             walker.due = Some(env.clock() + FULL_REST);
             return false;
         }
@@ -284,7 +292,7 @@ impl Walker {
         if std::mem::take(&mut store.walk) != 0 {
             store.keyspace.abandon_snapshot();
         }
-        (self.due, self.is_full) = (None, false);
+        (self.due, self.is_paused, self.is_full) = (None, false, false);
     }
 
     /// Counts a step. Returns whether the stint has room for another.

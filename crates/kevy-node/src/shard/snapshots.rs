@@ -21,11 +21,7 @@ impl Shard {
     /// Goes on with reloads and snapshots. Once a turn.
     #[inline]
     pub(super) fn drive_snapshots(&mut self) {
-        if self
-            .durability
-            .walk_deadline()
-            .is_some_and(|at| at <= self.env.now().monotonic)
-        {
+        if self.durability.is_walk_due(self.env.now().monotonic) {
             self.walk_own_store();
         }
         self.lifecycle

@@ -223,7 +223,7 @@ fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
     let client = durable.process.connect(0, 0, Door::Main);
     durable.ask(
         client,
-        "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 400 key 10000",
+        "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 800 key 10000",
     );
     let digest = durable.ask(client, "DEBUG DIGEST");
     durable.process.ask(client, "BGSAVE");
