@@ -78,7 +78,7 @@ fn echo(mut seat: Seat) -> Running {
             for event in next_events(&mut seat.host).await {
                 if let Event::Connected { peer, .. } = &event {
                     assert_eq!((peer.door, peer.connected_total), (Door::Replication, 0));
-                    assert_eq!(seat.shard, ShardId(1), "the port is one shard's");
+                    assert_eq!(seat.shard, ShardId(0), "it serves the ports of all shards");
                 } else if let Event::Readable(slot) = event {
                     let (bytes, ended) = read(&mut seat.host, slot);
                     send(&mut seat.host, slot, &bytes);
@@ -88,7 +88,7 @@ fn echo(mut seat: Seat) -> Running {
                     }
                 }
             }
-            if seat.shard == ShardId(0) {
+            if seat.shard != ShardId(0) {
                 return Ok(());
             }
         }

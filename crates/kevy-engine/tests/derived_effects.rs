@@ -194,14 +194,11 @@ fn only_a_large_and_defined_result_is_logged_as_its_request() {
 }
 
 #[test]
-fn inputs_of_another_partition_or_that_may_be_hidden_are_not_named() {
+fn inputs_of_any_partition_are_named_unless_they_may_be_hidden() {
     // `{a}` and `{b}` belong to different partitions.
     let mut primary = Primary::filled(Partition { index: 1, count: 2 }, "{a}");
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {a}none"), ["DERIVE"]);
-    assert_eq!(
-        primary.run("SUNIONSTORE {a}to {a}a {b}none")[..2],
-        ["DEL", "SADD"]
-    );
+    assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {b}none"), ["DERIVE"]);
     primary.keyspace.set_expiry_mode(ExpiryMode::Hide);
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a")[..2], ["DEL", "SADD"]);
 }
