@@ -7,8 +7,8 @@ mod position;
 #[cfg(test)]
 mod tests;
 
-use crate::directory::{DirectoryFault, Loaded, Opener, clean, load, set_aside};
-use crate::manifest::Layout;
+use crate::directory::{DirectoryFault, Loaded, Opener, clean, load, replace, set_aside};
+use crate::manifest::{LAYOUT_FILE, Layout};
 use crate::texts::read_layout;
 use crate::{DirectoryWriter, Disk};
 use kevy_engine::Keyspace;
@@ -35,7 +35,7 @@ pub(super) async fn convert(
         let step = Some((shard, keys / KEYS_PER_REPORT));
         if std::mem::replace(&mut reported, step) != step {
             let (shard, count) = (shard + 1, old.shards);
-            tracing::info!("Converting: reading log {shard} of {count}, {keys} keys so far");
+            tracing::info!("Converting: reading log {shard} of {count}, {keys} of its keys so far");
         }
     };
     let loaded = load(disk, old, opener, report).await?;
@@ -43,6 +43,11 @@ pub(super) async fn convert(
         Ok(keys) => keys,
         Err(fault) => return Err(give_up(disk, old, fault).await),
     };
+    // An earlier release needs the old layout to open the old files. The converted data does not depend on it.
+    let name = format!("{LAYOUT_FILE}.premigration.{}", opener.now.unix.0);
+    if let Err(fault) = replace(disk, &name, old.to_string()).await {
+        tracing::warn!("Cannot keep a copy of the old layout: {fault}");
+    }
     set_aside(disk, layout, opener.now).await?;
     tracing::info!("Converted {keys} keys to {to}");
     Ok(layout)
@@ -99,8 +104,13 @@ async fn give_up(disk: &mut impl Disk, old: Layout, mut fault: DirectoryFault) -
     if let DirectoryFault::Disk(_, cause) = &mut fault
         && cause.is_lack_of_room()
     {
-        cause.message += ". Converting the data directory needs room for a second copy of the data. \
-                          The old files are unchanged: make room and start again";
+        cause.message += if cause.kind == std::io::ErrorKind::FileTooLarge {
+            ". Converting the data directory puts all keys into one file. \
+             The old files are unchanged: raise the limit on the size of files (ulimit -f) and start again"
+        } else {
+            ". Converting the data directory needs room for a second copy of the data. \
+             The old files are unchanged: make room and start again"
+        };
     }
     fault
 }

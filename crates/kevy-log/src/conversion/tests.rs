@@ -168,6 +168,16 @@ fn a_kill_at_any_step_loses_neither_data_nor_the_position() {
 }
 
 #[test]
+fn the_files_that_are_kept_make_up_the_old_directory() {
+    let (_, old) = running();
+    let mut disk = old.clone();
+    start(&mut disk, 2);
+    for (name, bytes) in &old.files {
+        assert_eq!(&disk.files[&format!("{name}.premigration.9000000")], bytes);
+    }
+}
+
+#[test]
 fn a_crash_before_or_after_the_conversion_is_no_clean_shutdown() {
     let (mut journals, mut disk) = running();
     close(&mut journals[0], &mut disk);
