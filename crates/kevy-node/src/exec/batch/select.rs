@@ -61,7 +61,7 @@ impl Shard {
         if window.len() < FEWEST_REQUESTS && !is_forced && !self.is_gathering() {
             return 0;
         }
-        // With one active shard no part runs on another core, and only writes gain by a batch: they share a commit group.
+        // With one active shard no part runs on another core, and only writes gain by a batch: each store commits them together.
         if self.env.spread().active_shards == 1
             && !is_forced
             && !(0..window.len()).any(|at| window.get(at).traits.may_write)
