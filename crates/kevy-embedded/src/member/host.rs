@@ -25,7 +25,7 @@ const LISTENER: Token = Token(usize::MAX - 2);
 const READ_BYTES: usize = 256 * 1024;
 /// How long the end waits for followers to take what was written.
 const END_PATIENCE: Duration = Duration::from_secs(1);
-/// How often the logs are looked at while a follower waits for a sync.
+/// How often the log is looked at while a follower waits for a sync.
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Host {
     listener: Listener,
     disk: Option<FileDisk>,
     links: BTreeMap<LinkId, Link>,
-    /// The flushes that wait for the logs: one of each kind at most.
+    /// The flushes that wait for the log: one of each kind at most.
     flushes: Vec<(Durability, u64, u64)>,
     buffer: Vec<u8>,
 }

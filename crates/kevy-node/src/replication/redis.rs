@@ -75,7 +75,7 @@ pub(super) struct Redis {
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
     ambiguous_commands: u64,
-    /// Units whose commits are not in all logs, each with the offset behind it.
+    /// Units whose commits are not in the log, each with the offset behind it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
     /// The shard has put off a part of a request. A cut-over waits for it.
     has_deferred_work: bool,

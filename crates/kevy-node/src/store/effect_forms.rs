@@ -4,7 +4,7 @@ use super::Store;
 use kevy_config::Settings;
 use kevy_engine::keyspace::RenameByName;
 
-/// Who reads a store's effects, besides its own log and a Redis.
+/// Who reads a store's effects, besides the log and a Redis.
 #[derive(Debug, Default)]
 pub(super) struct EffectForms {
     /// Followers of scopes, which select effects key by key.

@@ -90,7 +90,7 @@ impl Stores {
         self.feeding.recorder.discard();
     }
 
-    /// Commits what is staged, while the unit holds its latches. If it `is_awaited`, the logs of its stores wait for the followers.
+    /// Commits what is staged, while the unit holds its latches. If it `is_awaited`, its replies wait for the followers.
     /// Returns the scopes that it has written, and whether shard 0 has to be woken.
     pub(crate) fn commit_for_followers(&mut self, is_awaited: bool) -> (ScopeSet, bool) {
         let (mut scopes, Feeding { recorder, written }) = (ScopeSet::default(), &mut self.feeding);

@@ -9,21 +9,20 @@ use crate::shard::Shard;
 const PAGES_PART: u64 = 50;
 /// Free blocks: each size class keeps the pages that it has needed at its peak. A part, and the most bytes.
 const GAPS: (u64, u64) = (32, 8 << 20);
-/// What the logs keep until their next syncs, and the buffers of snapshots. A part, and the most bytes for each log.
+/// What the log keeps until its next sync, and the buffers of snapshots. A part, and the most bytes.
 const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
 
-fn allowance_bytes(dataset_bytes: u64, logs: u16) -> u64 {
+fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
     dataset_bytes / PAGES_PART
         + (dataset_bytes / GAPS.0).min(GAPS.1)
-        + (dataset_bytes / LOG_BUFFERS.0).min(LOG_BUFFERS.1 * u64::from(logs))
+        + (dataset_bytes / LOG_BUFFERS.0).min(LOG_BUFFERS.1 * u64::from(has_log))
 }
 
 impl Shard {
     /// What `maxmemory` counts for keys of so many bytes.
     #[inline]
     pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
-        let logs = u16::from(self.durability.has_log());
-        dataset_bytes + allowance_bytes(dataset_bytes, logs)
+        dataset_bytes + allowance_bytes(dataset_bytes, self.durability.has_log())
     }
 
     /// What `used_memory` has beside `dataset_bytes`, and the part of `used_memory` that `maxmemory` leaves out, as it does
@@ -54,8 +53,8 @@ mod tests {
 
     #[test]
     fn a_large_heap_pays_for_little_more_than_its_pages() {
-        let mib = |dataset: u64, logs| allowance_bytes(dataset << 20, logs) >> 20;
-        assert_eq!([mib(0, 2), mib(200, 0), mib(200, 2)], [0, 10, 22]);
-        assert_eq!([mib(10_000, 0), mib(10_000, 2)], [208, 222]);
+        let mib = |dataset: u64, has_log| allowance_bytes(dataset << 20, has_log) >> 20;
+        assert_eq!([mib(0, true), mib(200, false), mib(200, true)], [0, 10, 17]);
+        assert_eq!([mib(10_000, false), mib(10_000, true)], [208, 215]);
     }
 }

@@ -255,10 +255,10 @@ fn wait(
         return Ok(Outcome::Replied);
     }
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
-        return Ok(count_at_count(0, written, None));
+        return Ok(count_at_least(0, written, None));
     };
     let until = until(shard, timeout);
-    Ok(count_at_count(replicas, written, until))
+    Ok(count_at_least(replicas, written, until))
 }
 
 /// How far the scopes that a session has written are now; nothing on a node without scopes.
@@ -276,7 +276,7 @@ fn followers_with(shard: &Shard, written: &Written, durably: bool) -> usize {
     feeds.map_or(0, |feeds| feeds.followers_with(written, durably))
 }
 
-fn count_at_count(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
+fn count_at_least(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
     let question = Box::new((ReplicaQuestion::Applied(replicas), written.clone()));
     let finish = Finish::new(move |shard, _, answers, reply| {
         let replicas: usize = answers.into_iter().map(|having| having.keys().len()).sum();

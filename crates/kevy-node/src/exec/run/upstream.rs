@@ -60,7 +60,7 @@ enum Action {
 }
 
 impl Shard {
-    /// Whether there is something to apply, and the logs take it. Otherwise the link is not read, and the primary holds it.
+    /// Whether there is something to apply, and the log takes it. Otherwise the link is not read, and the primary holds it.
     pub(crate) fn has_work_from_redis(&self) -> bool {
         let has_due_fields = self.has_due_late_fields();
         let has_work = |of: &Replication| of.has_redis_work(has_due_fields);

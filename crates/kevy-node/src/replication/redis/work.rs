@@ -11,7 +11,7 @@ use kevy_log::DiskResult;
 use kevy_proto::replication::Epoch;
 use kevy_replicate::psync::{Effect, Psync, Work};
 
-/// How many units wait for the logs one by one. Later ones join the last.
+/// How many units wait for the log one by one. Later ones join the last.
 const UNLOGGED_UNITS: usize = 64;
 /// How much of a snapshot a turn checks or loads.
 const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
@@ -174,7 +174,7 @@ impl Replication {
         }
     }
 
-    /// A unit has ended. Its offset is acknowledged once `commits` are in the logs.
+    /// A unit has ended. Its offset is acknowledged once `commits` are in the log.
     pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies, has_deferred_work: bool) {
         let offset = self.psync().and_then(Psync::applied_bytes);
         let Some(redis) = &mut self.redis else {
