@@ -1,6 +1,5 @@
 //! The restart within the process, by which a node rolls back, or takes other members or scopes.
 
-#[doc(hidden)]
 pub use crate::compat::keep_shard_count;
 use crate::shard::Shard;
 use kevy_config::{ReplicationRole, Settings, Startup};
