@@ -146,3 +146,35 @@ impl Syncer {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::mesh::{Doorbell, mesh};
+    use super::*;
+    use mio::{Events, Poll, Token, Waker};
+
+    #[test]
+    fn a_sync_rings_the_doorbell_and_any_shard_may_take_its_result() {
+        let mut poll = Poll::new().unwrap();
+        let waker = Waker::new(poll.registry(), Token(0)).unwrap();
+        let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
+        let (bell, thread) = (mesh::<()>(&doorbells)[0].bell(), SyncThread::default());
+        let mut shards = [(); 2].map(|()| Syncer::start(bell.clone(), &thread).unwrap());
+        // A device cannot be synced.
+        for (file, succeeds, taker) in [
+            (File::open("/dev/null"), false, 0),
+            (tempfile::tempfile(), true, 1),
+        ] {
+            shards[0].sync(file.unwrap().into());
+            assert!(shards[0].is_busy());
+            let mut rung = Events::with_capacity(1);
+            poll.poll(&mut rung, Some(Duration::from_mins(1))).unwrap();
+            assert!(!rung.is_empty());
+            let Some(Event::Disk { task, result }) = shards[taker].poll() else {
+                panic!("the sync has not ended");
+            };
+            assert_eq!((task, result.is_ok()), (DiskTask::LogSync, succeeds));
+            assert!(!shards[0].is_busy() && shards[0].poll().is_none());
+        }
+    }
+}
