@@ -69,11 +69,7 @@ impl Shard {
                 Answer::Done
             }
             // Shard 0 decides; the others only answer that they were asked.
-            Query::Reload { .. } | Query::Save(..) | Query::ChangeRole(_) | Query::Scopes(_)
-                if self.env.id() != ShardId(0) =>
-            {
-                Answer::Done
-            }
+            _ if query.is_for_node() && self.env.id() != ShardId(0) => Answer::Done,
             Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
             Query::ChangeRole(wish) => return self.change_role(caller, &wish),

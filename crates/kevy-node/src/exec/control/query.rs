@@ -122,6 +122,14 @@ impl From<Reply> for Answer {
 }
 
 impl Query {
+    /// Whether it concerns the node as a whole, for which shard 0 acts.
+    pub(crate) fn is_for_node(&self) -> bool {
+        matches!(
+            self,
+            Self::Reload { .. } | Self::Save(..) | Self::ChangeRole(_) | Self::Scopes(_)
+        )
+    }
+
     /// Whether it waits for the log or the stream, which only shard 0 is asked for.
     pub(crate) fn is_for_stream(&self) -> bool {
         matches!(self, Self::AwaitReplicas(..) | Self::AwaitFollowers(..))
