@@ -22,6 +22,8 @@ extern crate alloc;
 pub mod block_queue;
 pub mod command;
 mod contact;
+#[doc(hidden)]
+pub mod domain;
 pub mod election;
 pub mod group;
 pub mod ids;

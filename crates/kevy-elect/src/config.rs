@@ -72,6 +72,14 @@ pub enum Mutation {
     ChangeWithoutMajority,
     /// A member whose data was repaired or set aside starts as if it had all of it.
     IncompleteCopyVotes,
+    /// A winner ignores the better copy of a member that has not voted for it.
+    ElectPastBetter,
+    /// A winner writes although no reachable copy is known to have every acknowledged write.
+    TakeOverStale,
+    /// A writer relies on an in-sync set before a majority has stored it.
+    UnstoredInSyncSet,
+    /// A winner does not fetch the keys of a removed prefix.
+    SkipMerge,
 }
 
 impl Mutation {

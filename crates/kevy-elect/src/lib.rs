@@ -17,6 +17,8 @@ extern crate alloc;
 mod config;
 mod effect;
 mod election;
+#[doc(hidden)]
+pub mod group;
 mod membership;
 mod peer;
 mod reconfiguration;

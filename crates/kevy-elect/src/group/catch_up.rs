@@ -1,0 +1,374 @@
+//! Before it writes, a winner fetches the best copy that it can reach, whoever has it.
+//!
+//! A member that has stored the winner's term acknowledges nothing of earlier terms, so the position that it reports is final.
+//! The winner has every acknowledged write once it has reached the final position of
+//! * one member of the newest in-sync set. It knows that set, because a majority has stored it and a majority has voted; or
+//! * without scopes, each of a majority of the members.
+//!
+//! Only trusted copies count for that. Any whole copy may be fetched.
+
+use super::domain::Role;
+use super::{Domain, Duty, Event, Peers};
+use crate::Mutation;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Stem};
+use kevy_proto::election::NodeId;
+use kevy_proto::time::Instant;
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct CatchingUp {
+    since: Instant,
+    step: Step,
+    /// When the step last changed or advanced.
+    progress_at: Instant,
+    /// The members from which a fetch has made no progress.
+    skipped: BTreeSet<usize>,
+    /// The regions and members whose keys were merged.
+    merged: BTreeSet<(Stem, usize)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Hash)]
+enum Step {
+    Waiting,
+    Fetching(Fetch),
+    Ready,
+}
+
+/// Keys that the winner needs from another member.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Fetch {
+    /// The index of that member.
+    pub from: usize,
+    /// The keys.
+    pub region: Regions<bool>,
+    /// Whether they replace those here, or are added to them.
+    pub purpose: Purpose,
+    /// That member's position.
+    pub target: Option<Position>,
+}
+
+/// Why a winner could not write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The domain has never had a writer, and these members may have keys of it.
+    AwaitsMembers(Vec<NodeId>),
+    /// Every reachable copy of this region may lack acknowledged writes.
+    NoCurrentCopy(Stem),
+    /// This member has the best copy, and another `scopes` setting.
+    OtherTable(NodeId),
+}
+
+/// What one member has of one region.
+#[derive(Clone, Copy)]
+struct Report {
+    index: usize,
+    copy: Copy,
+    is_trusted: bool,
+}
+
+impl CatchingUp {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            since: now,
+            step: Step::Waiting,
+            progress_at: now,
+            skipped: BTreeSet::new(),
+            merged: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn duty(&self) -> Duty<'_> {
+        match &self.step {
+            Step::Waiting => Duty::Wait,
+            Step::Fetching(fetch) => Duty::Fetch(fetch),
+            Step::Ready => Duty::Ready,
+        }
+    }
+}
+
+impl Domain {
+    /// What would keep a winner from writing, by the last statuses of the members that are up.
+    pub fn obstacle(&self, peers: &Peers) -> Option<Obstacle> {
+        self.obstacles(peers).next()
+    }
+
+    /// The same for each region.
+    pub fn obstacles(&self, peers: &Peers) -> impl Iterator<Item = Obstacle> {
+        self.regions()
+            .into_iter()
+            .filter_map(move |stem| self.survey(peers, stem, None).err())
+    }
+
+    /// The regions that any member tells apart.
+    pub fn regions(&self) -> BTreeSet<&Stem> {
+        let others = self
+            .heard
+            .iter()
+            .flatten()
+            .flat_map(|heard| heard.status.copies.stems());
+        others
+            .chain(self.local.copies.stems())
+            .chain(self.ballot.in_sync.stems())
+            .collect()
+    }
+
+    /// The fetch is advancing. One that stands still for `catch_up` is given up.
+    pub fn note_progress(&mut self, now: Instant) {
+        if let Role::CatchingUp(state) = &mut self.role {
+            state.progress_at = now;
+        }
+    }
+
+    /// The keys of the present [`Purpose::Merge`] are here.
+    pub fn note_merged(&mut self) {
+        if let Role::CatchingUp(state) = &mut self.role
+            && let Step::Fetching(fetch) = core::mem::replace(&mut state.step, Step::Waiting)
+        {
+            state
+                .merged
+                .insert((fetch.region.selected().clone(), fetch.from));
+        }
+    }
+
+    pub(super) fn catch_up(&mut self, peers: &Peers) {
+        let Role::CatchingUp(state) = &self.role else {
+            return;
+        };
+        let (step, term) = (self.next_step(peers, state), self.term());
+        let Role::CatchingUp(state) = &mut self.role else {
+            return;
+        };
+        if step != state.step {
+            (state.step, state.progress_at) = (step, peers.now);
+        }
+        match state.step {
+            _ if peers.now < state.progress_at + peers.timing().catch_up => {}
+            Step::Ready => {}
+            Step::Fetching(Fetch { from, .. }) if state.skipped.insert(from) => {
+                state.progress_at = peers.now;
+                self.report(Event::Skipped(term, peers.id(from)));
+            }
+            // Nobody has discarded anything, so another winner may do better.
+            Step::Fetching(_) | Step::Waiting => {
+                self.report(Event::GaveUp(term));
+                self.resign();
+                self.backoff_until = peers.now + peers.timing().election_timeout;
+            }
+        }
+    }
+
+    fn next_step(&self, peers: &Peers, state: &CatchingUp) -> Step {
+        let regions = self.regions();
+        let mut is_waiting = !self.lease.is_valid(peers.now)
+            || self.local.copies.values().any(|copy| copy.is_installing);
+        for stem in regions
+            .iter()
+            .filter(|_| !peers.is_mutant(Mutation::OpenBeforeCatchUp))
+        {
+            match self.survey(peers, stem, Some(state)) {
+                Ok(Some(_))
+                    if *stem != self.local.copies.stem()
+                        && peers.is_mutant(Mutation::SkipMerge) => {}
+                Ok(Some(Report {
+                    index: from, copy, ..
+                })) => {
+                    let purpose = if copy.position.is_some() {
+                        Purpose::CatchUp
+                    } else {
+                        Purpose::Merge
+                    };
+                    let region = Regions::select(regions.iter().copied(), stem);
+                    return Step::Fetching(Fetch {
+                        from,
+                        region,
+                        purpose,
+                        target: copy.position,
+                    });
+                }
+                Ok(None) => {
+                    is_waiting |= peers
+                        .others()
+                        .any(|index| self.is_worth_awaiting(peers, state, stem, index))
+                }
+                Err(_) => is_waiting = true,
+            }
+        }
+        if is_waiting {
+            Step::Waiting
+        } else {
+            Step::Ready
+        }
+    }
+
+    /// Whether a member may have a better copy that it cannot supply yet. Waiting saves writes that no guarantee covers.
+    fn is_worth_awaiting(
+        &self,
+        peers: &Peers,
+        state: &CatchingUp,
+        stem: &str,
+        index: usize,
+    ) -> bool {
+        if !peers.is_healthy(index)
+            || state.skipped.contains(&index)
+            || peers.is_mutant(Mutation::ElectPastBetter)
+        {
+            return false;
+        }
+        let heard = self.heard[index].as_ref();
+        let position = heard.and_then(|heard| heard.status.copies.get(stem).position);
+        let (waited, timing) = (
+            peers.now.saturating_since(state.progress_at),
+            peers.timing(),
+        );
+        if position > self.local.copies.get(stem).position {
+            return state.step != Step::Waiting || waited < timing.catch_up;
+        }
+        // Its last heartbeat may be out of date. A successor is known to have everything.
+        let may_be_ahead = heard.is_none_or(|heard| {
+            let is_follower = heard.is_same_shape
+                && heard.status.role != RoleName::Recovering
+                && position.is_some();
+            is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)
+        });
+        may_be_ahead
+            && peers.now < state.since + timing.down_after
+            && self
+                .successor()
+                .is_none_or(|successor| successor.id != peers.own_id())
+    }
+
+    /// What this member and the others have of a region. A winner counts only final positions, also of members that have failed since.
+    fn reports(&self, peers: &Peers, stem: &str, is_winner: bool) -> Vec<Report> {
+        let others = peers.others().filter_map(|index| {
+            let status = &self.heard[index]
+                .as_ref()
+                .filter(|heard| heard.is_same_shape)?
+                .status;
+            let counts = if is_winner {
+                status.ballot.term == self.term()
+            } else {
+                !peers.is_down(index)
+            };
+            let is_ignored = is_winner
+                && peers.is_mutant(Mutation::ElectPastBetter)
+                && status.ballot.vote != self.ballot.vote;
+            let report = Report {
+                index,
+                copy: *status.copies.get(stem),
+                is_trusted: status.ballot.is_trusted,
+            };
+            (counts && !is_ignored && status.role != RoleName::Recovering).then_some(report)
+        });
+        let own = Report {
+            index: peers.own(),
+            copy: *self.local.copies.get(stem),
+            is_trusted: self.ballot.is_trusted,
+        };
+        // Of equal copies the last is chosen, so this member fetches nothing that it has.
+        others.chain([own]).collect()
+    }
+
+    /// Decides about one region. Returns the copy to fetch next, if any.
+    fn survey(
+        &self,
+        peers: &Peers,
+        stem: &Stem,
+        winner: Option<&CatchingUp>,
+    ) -> Result<Option<Report>, Obstacle> {
+        let reports = self.reports(peers, stem, winner.is_some());
+        let can_supply = |report: &&Report| {
+            let is_skipped = winner.is_some_and(|state| state.skipped.contains(&report.index));
+            report.index == peers.own()
+                || !(peers.is_down(report.index) || report.copy.is_installing || is_skipped)
+        };
+        let best = *reports
+            .iter()
+            .filter(can_supply)
+            .max_by_key(|report| report.copy.position)
+            .expect("this member reports");
+        // While `scopes` is edited, a writer goes on without its followers until its lease ends.
+        let is_ahead = |index: &usize| {
+            let status = self
+                .differing_status_of(peers, *index)
+                .filter(|_| peers.stream_port(*index).is_none());
+            status.is_some_and(|status| status.copies.get(stem).position > best.copy.position)
+        };
+        if let Some(index) = peers
+            .others()
+            .find(is_ahead)
+            .filter(|_| peers.has_in_sync_sets())
+        {
+            return Err(Obstacle::OtherTable(peers.id(index)));
+        }
+        if !peers.is_mutant(Mutation::TakeOverStale) {
+            let covered: Vec<_> = reports
+                .iter()
+                .filter(|report| report.copy.position <= best.copy.position)
+                .copied()
+                .collect();
+            self.check_coverage(peers, stem, &covered, best.copy.position)?;
+        }
+        if best.copy.position.is_some() {
+            return Ok(Some(best).filter(|best| best.index != peers.own()));
+        }
+        // Without positions no copy is better than another, so the winner takes the keys of all.
+        let is_merged = |index| {
+            index == peers.own()
+                || winner.is_some_and(|state| state.merged.contains(&(stem.clone(), index)))
+        };
+        Ok(reports
+            .into_iter()
+            .find(|report| report.copy.has_unknown_keys && !is_merged(report.index)))
+    }
+
+    /// Whether a copy at `best`, which has all writes of the members `covered`, has every acknowledged write.
+    fn check_coverage(
+        &self,
+        peers: &Peers,
+        stem: &Stem,
+        covered: &[Report],
+        best: Option<Position>,
+    ) -> Result<(), Obstacle> {
+        let mut trusted = covered.iter().filter(|report| report.is_trusted);
+        let voters = peers.others().filter(|index| peers.quorum.is_voter(*index));
+        let missing: Vec<_> = voters
+            .filter(|index| covered.iter().all(|report| report.index != *index))
+            .map(|index| peers.id(index))
+            .collect();
+        let is_covered = match self.ballot.in_sync.get(stem) {
+            _ if !peers.has_in_sync_sets() => {
+                peers.quorum().is_met_by(trusted.map(|report| report.index))
+            }
+            _ if covered.iter().any(|report| report.copy.is_forced) => true,
+            Some(set) if set.start.term > 0 => {
+                // If all members have answered, no better copy exists. But one from before the set was proposed is known to lack
+                // writes, and the writer's disk may still turn up: then the operator decides.
+                let writer_has_keys = covered.iter().any(|report| {
+                    peers.id(report.index) == set.writer && report.copy.has_unknown_keys
+                });
+                let is_last_copy = best.map_or(writer_has_keys, |best| best >= set.end);
+                trusted.any(|report| self.is_in_sync(set, peers.id(report.index), report.copy))
+                    || (missing.is_empty() && is_last_copy)
+            }
+            Some(_) | None if missing.is_empty() => true,
+            Some(_) | None => return Err(Obstacle::AwaitsMembers(missing)),
+        };
+        is_covered
+            .then_some(())
+            .ok_or_else(|| Obstacle::NoCurrentCopy(stem.clone()))
+    }
+
+    /// Whether `set` vouches for a member's copy. One that is behind the position at which it joined was restored from a backup.
+    /// After an edit of `scopes` only the writer counts.
+    pub fn is_in_sync(&self, set: &InSync, id: NodeId, copy: Copy) -> bool {
+        let followers = set
+            .followers
+            .iter()
+            .copied()
+            .filter(|_| set.shape == self.shape());
+        followers
+            .chain([(set.writer, set.start)])
+            .any(|(member, joined_at)| member == id && copy.position >= Some(joined_at))
+    }
+}

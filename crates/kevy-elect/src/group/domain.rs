@@ -1,0 +1,387 @@
+//! The state of one domain's election, and what the host may ask of it.
+
+use super::catch_up::CatchingUp;
+use super::hearing::{Heard, Leader};
+use super::voting::Candidate;
+use super::writing::Writer;
+use super::{Fetch, Peers};
+use crate::Mutation;
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+use kevy_proto::domain::{
+    Ballot, Copy, InSync, Position, Regions, Resignation, RoleName, Shape, Status, Stem, Successor,
+    Wishes,
+};
+use kevy_proto::election::{NodeId, Vote};
+use kevy_proto::lease::Lease;
+use kevy_proto::time::Instant;
+
+/// How many events wait for the host. They are only reports, so further ones are dropped.
+const MOST_EVENTS: usize = 64;
+
+/// One member's election for one domain.
+#[derive(Clone, Debug, Hash)]
+pub struct Domain {
+    shape: Shape,
+    pub(super) role: Role,
+    pub(super) ballot: Ballot,
+    /// What a restart would find. Others hear only of this.
+    pub(super) durable: Option<Ballot>,
+    pub(super) local: Local,
+    /// The last status of each member.
+    pub(super) heard: Vec<Option<Heard>>,
+    /// The last winner that was heard, and the promise to it. The promise outlives its term.
+    pub(super) leader: Option<Leader>,
+    pub(super) resignation: Resignation,
+    pub(super) lease: Lease,
+    /// This member does not stand before this time.
+    pub(super) backoff_until: Instant,
+    /// A position that the writer had after this time, and that the copy has still to reach.
+    pub(super) goal: Option<(Position, Instant)>,
+    /// The copy has, durably, all writes from before this time.
+    pub(super) caught_up_at: Option<Instant>,
+    /// What the last urgent heartbeat was sent for.
+    announced: Option<(RoleName, bool, Resignation, Wishes)>,
+    events: VecDeque<Event>,
+}
+
+#[derive(Clone, Debug, Hash)]
+pub(super) enum Role {
+    /// The ballot is lost. The member neither votes, promises nor follows.
+    Recovering,
+    Follower {
+        /// Since when this member could win an election.
+        electable_since: Option<Instant>,
+    },
+    Candidate(Candidate),
+    CatchingUp(CatchingUp),
+    /// The host logs the first record of the term.
+    Opening,
+    Writer(Writer),
+    /// The host has stopped writes, and the successor receives the last ones.
+    HandingOver(Writer, Successor),
+}
+
+impl Role {
+    pub(super) const FOLLOWER: Self = Self::Follower {
+        electable_since: None,
+    };
+}
+
+/// What the host knows about a domain.
+#[derive(Clone, Debug, Hash)]
+pub struct Local {
+    /// What it has. The positions cover every write that it has acknowledged.
+    pub copies: Regions<Copy>,
+    /// A position that survives a power loss.
+    pub synced: Option<Position>,
+    /// What it wants.
+    pub wishes: Wishes,
+    /// It must not stand, not even as a successor.
+    pub is_withdrawn: bool,
+}
+
+/// What the host has to do with the keys of a domain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty<'a> {
+    /// Leave them as they are, and supply them to the winner of the term.
+    Wait,
+    /// Replicate from the member at this index.
+    Follow(usize),
+    /// Fetch keys from another member, and report the progress.
+    Fetch(&'a Fetch),
+    /// No reachable copy is better. The host may call [`Domain::begin_opening`].
+    Ready,
+    /// Log the first record of the term, and then call [`Domain::open`].
+    Open,
+    /// Accept followers, and writes while [`Domain::may_acknowledge`].
+    Write,
+}
+
+/// Something for the log. Each carries its term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Event {
+    /// The member has learned the term from the others.
+    Recovered(u64),
+    /// Its copy counts again.
+    Trusted(u64),
+    /// It asks for votes.
+    Stood(u64),
+    /// It has voted for this member.
+    Voted(u64, NodeId),
+    /// Too few members have voted for it.
+    Lost(u64),
+    /// A majority has voted for it.
+    Won(u64),
+    /// It goes on without the better copy of this member, which it could not fetch.
+    Skipped(u64, NodeId),
+    /// It cannot get all acknowledged writes, or a lease.
+    GaveUp(u64),
+    /// A higher term has ended its own.
+    Deposed(u64),
+    /// This member claims to have won the same term.
+    Conflict(u64, NodeId),
+}
+
+impl Domain {
+    pub(super) fn new(
+        peers: &Peers,
+        stem: &Stem,
+        shape: Shape,
+        mut stored: Option<Ballot>,
+    ) -> Self {
+        if stored.is_none() && peers.is_mutant(Mutation::BlankVotes) {
+            stored = Some(Ballot {
+                vote: Vote::None,
+                is_trusted: true,
+                ..Ballot::lost(stem)
+            });
+        }
+        let mut ballot = stored.clone().unwrap_or_else(|| Ballot::lost(stem));
+        ballot.is_trusted |= stored.is_some() && peers.is_mutant(Mutation::IncompleteCopyVotes);
+        // A restarted writer has lost its lease. Saying so releases the promises to it, and it is elected again at once.
+        let last = ballot.in_sync.only().and_then(Option::as_ref);
+        let own_term = last
+            .filter(|set| set.writer == peers.own_id() && set.shape == shape)
+            .map(|set| set.start.term);
+        let members = peers.config().members.len();
+        Self {
+            shape,
+            role: if stored.is_some() {
+                Role::FOLLOWER
+            } else {
+                Role::Recovering
+            },
+            ballot,
+            durable: stored,
+            local: Local {
+                copies: Regions::uniform(stem, Copy::default()),
+                synced: None,
+                wishes: Wishes::default(),
+                is_withdrawn: false,
+            },
+            heard: vec![None; members],
+            leader: None,
+            resignation: Resignation {
+                term: own_term.unwrap_or(0),
+                successor: None,
+            },
+            lease: Lease::new(members),
+            backoff_until: peers.now,
+            goal: None,
+            caught_up_at: None,
+            announced: None,
+            events: VecDeque::new(),
+        }
+    }
+
+    /// Identifies the keys.
+    pub fn shape(&self) -> Shape {
+        self.shape
+    }
+
+    /// The newest term that this member knows.
+    pub fn term(&self) -> u64 {
+        self.ballot.term
+    }
+
+    /// The ballot, which need not be durable yet.
+    pub fn ballot(&self) -> &Ballot {
+        &self.ballot
+    }
+
+    /// The ballot that is durable, unless it is lost.
+    pub fn durable(&self) -> Option<&Ballot> {
+        self.durable.as_ref()
+    }
+
+    /// The newest in-sync set of the keys that lie under no removed prefix.
+    pub fn in_sync(&self) -> Option<&InSync> {
+        self.ballot.in_sync.outer().as_ref()
+    }
+
+    /// The ballot, if it has to be stored.
+    pub fn unsaved(&self) -> Option<&Ballot> {
+        Some(&self.ballot).filter(|ballot| {
+            !matches!(self.role, Role::Recovering) && self.durable() != Some(*ballot)
+        })
+    }
+
+    /// A ballot is durable.
+    ///
+    /// # Panics
+    /// If it is older than the last.
+    pub fn handle_stored(&mut self, ballot: Ballot) {
+        assert!(
+            self.durable().is_none_or(|old| old.term <= ballot.term),
+            "stored terms only grow"
+        );
+        if self.durable() != Some(&ballot) {
+            (self.durable, self.announced) = (Some(ballot), None);
+        }
+    }
+
+    /// What the host has reported.
+    pub fn local(&self) -> &Local {
+        &self.local
+    }
+
+    /// The same, to update it.
+    pub fn local_mut(&mut self) -> &mut Local {
+        &mut self.local
+    }
+
+    /// This member's role. A writer counts as elected until a majority has stored its first in-sync set.
+    pub fn role(&self) -> RoleName {
+        match &self.role {
+            Role::Recovering => RoleName::Recovering,
+            Role::Follower { .. } => RoleName::Follower,
+            Role::Candidate(_) => RoleName::Candidate,
+            Role::Writer(writer) | Role::HandingOver(writer, _) if writer.is_established() => {
+                RoleName::Writer
+            }
+            Role::CatchingUp(_) | Role::Opening | Role::Writer(_) | Role::HandingOver(..) => {
+                RoleName::Elected
+            }
+        }
+    }
+
+    /// Whether this member has won its term.
+    pub fn leads(&self) -> bool {
+        matches!(self.role(), RoleName::Elected | RoleName::Writer)
+    }
+
+    /// What the host has to do now.
+    pub fn duty(&self) -> Duty<'_> {
+        match &self.role {
+            Role::Recovering | Role::Candidate(_) => Duty::Wait,
+            // Following before the term is durable would let a crash take this member back to an earlier writer.
+            Role::Follower { .. } => match self.current_leader() {
+                Some(leader) if leader.is_open && self.is_term_durable() => {
+                    Duty::Follow(leader.index)
+                }
+                Some(_) | None => Duty::Wait,
+            },
+            Role::CatchingUp(catching_up) => catching_up.duty(),
+            Role::Opening => Duty::Open,
+            Role::Writer(_) | Role::HandingOver(..) => Duty::Write,
+        }
+    }
+
+    /// The lease of the term that this member has won.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// Whether the reply to a write may leave at `now`.
+    pub fn may_acknowledge(&self, now: Instant) -> bool {
+        self.role() == RoleName::Writer && self.lease.is_valid(now)
+    }
+
+    /// The time before which the copy has every write, durably.
+    pub fn caught_up_at(&self) -> Option<Instant> {
+        self.caught_up_at
+    }
+
+    /// The next event for the log.
+    pub fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    pub(super) fn report(&mut self, event: Event) {
+        if self.events.len() < MOST_EVENTS {
+            self.events.push_back(event);
+        }
+    }
+
+    /// Whether a restart would find the present term.
+    pub fn is_term_durable(&self) -> bool {
+        self.durable()
+            .is_some_and(|durable| durable.term == self.term())
+    }
+
+    pub(super) fn advance(&mut self, peers: &Peers, random: u64) {
+        self.recover(peers);
+        self.reach_goal();
+        self.stand_if_due(peers);
+        self.count_votes(peers, random);
+        self.renew_lease(peers);
+        self.catch_up(peers);
+        self.establish(peers);
+        self.check(peers);
+    }
+
+    fn check(&self, peers: &Peers) {
+        assert!(
+            self.leads() || self.lease.end().is_none(),
+            "only a winner has a lease"
+        );
+        if self.leads() {
+            let durable = self.durable().map(|ballot| (ballot.term, ballot.vote));
+            assert_eq!(
+                durable,
+                Some((self.term(), Vote::For(peers.own_id()))),
+                "a winner has stored its own vote"
+            );
+            assert!(
+                self.resignation.term < self.term(),
+                "a resigned term is over"
+            );
+        }
+    }
+
+    pub(super) fn deadline(&self, peers: &Peers) -> Option<Instant> {
+        match &self.role {
+            Role::Recovering | Role::Opening => None,
+            Role::Follower { .. } => self
+                .stands_at(peers)
+                .or(self.leader.map(|leader| leader.promise.end())),
+            Role::Candidate(candidate) => Some(candidate.until),
+            Role::CatchingUp(_) | Role::Writer(_) | Role::HandingOver(..) => self.lease.end(),
+        }
+    }
+
+    /// Whether the status has changed in a way that others wait for. Positions wait for the next round.
+    pub(super) fn take_news(&mut self, peers: &Peers) -> bool {
+        let news = Some((
+            self.role(),
+            self.is_free(peers),
+            self.resignation,
+            self.local.wishes,
+        ));
+        core::mem::replace(&mut self.announced, news) != news
+    }
+
+    pub(super) fn status(&self, peers: &Peers) -> Status {
+        let is_hasty = peers.is_mutant(Mutation::PersistAfterAnswer) && self.durable.is_some();
+        let ballot = if is_hasty {
+            Some(&self.ballot)
+        } else {
+            self.durable()
+        };
+        // A role or a promise belongs to the present term, of which nobody hears before it is durable.
+        let is_current = is_hasty || self.is_term_durable();
+        Status {
+            role: match ballot {
+                None => RoleName::Recovering,
+                Some(_) if is_current => self.role(),
+                Some(_) => RoleName::Follower,
+            },
+            ballot: ballot
+                .cloned()
+                .unwrap_or_else(|| Ballot::lost(self.local.copies.stem())),
+            promise: self
+                .current_leader()
+                .filter(|_| is_current)
+                .map(|leader| leader.round),
+            is_free: is_current && self.is_free(peers),
+            resignation: self.resignation,
+            copies: self.local.copies.clone(),
+            wishes: Wishes {
+                priority: self.local.wishes.priority.filter(|_| self.may_stand(peers)),
+                ..self.local.wishes
+            },
+        }
+    }
+}

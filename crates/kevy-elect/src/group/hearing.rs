@@ -1,0 +1,273 @@
+//! What follows from another member's status: newer terms, promises, leases, and the recovery of a lost ballot.
+
+use super::domain::Role;
+use super::{Domain, Event, Peers};
+use crate::Mutation;
+use kevy_proto::domain::{Resignation, RoleName, Status};
+use kevy_proto::election::Vote;
+use kevy_proto::lease::{Contact, Promise, Quorum};
+use kevy_proto::time::Instant;
+
+/// The last status of another member.
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Heard {
+    pub(super) status: Status,
+    /// The status was sent after this time.
+    pub(super) sent_after: Option<Instant>,
+    /// The sender's domain has the same keys. Otherwise the status was put together from the domains that overlap this one.
+    pub(super) is_same_shape: bool,
+}
+
+/// The winner of a term, as a follower knows it.
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Leader {
+    pub(super) index: usize,
+    pub(super) term: u64,
+    /// It accepts followers.
+    pub(super) is_open: bool,
+    /// The promise to vote for nobody else, and the winner's round upon which it was made.
+    pub(super) promise: Promise,
+    pub(super) round: u64,
+}
+
+impl Domain {
+    /// The last status of a member that is up and has the same domain.
+    pub fn status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
+        let heard = self.heard[index]
+            .as_ref()
+            .filter(|heard| heard.is_same_shape && !peers.is_down(index));
+        heard.map(|heard| &heard.status)
+    }
+
+    /// The same for a member that is up and divides the keys differently.
+    pub fn differing_status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
+        let heard = self.heard[index]
+            .as_ref()
+            .filter(|heard| !heard.is_same_shape && !peers.is_down(index));
+        heard.map(|heard| &heard.status)
+    }
+
+    /// A time after which a member has sent its last status.
+    pub fn heard_after(&self, index: usize) -> Option<Instant> {
+        self.heard[index].as_ref()?.sent_after
+    }
+
+    /// The other member that has won the present term, while it is heard and has not resigned.
+    pub fn leader(&self, peers: &Peers) -> Option<usize> {
+        self.current_leader()
+            .filter(|leader| leader.promise.is_active(peers.now))
+            .map(|leader| leader.index)
+    }
+
+    pub(super) fn current_leader(&self) -> Option<Leader> {
+        self.leader
+            .filter(|leader| leader.term == self.term() && leader.term > self.resignation.term)
+    }
+
+    /// Takes the status of a member with the same domain. Returns whether that member waits for an answer.
+    pub(super) fn hear(
+        &mut self,
+        peers: &Peers,
+        from: usize,
+        (status, round): (&Status, u64),
+        sent_after: Option<Instant>,
+    ) -> bool {
+        self.record(
+            peers,
+            from,
+            Heard {
+                status: status.clone(),
+                sent_after,
+                is_same_shape: true,
+            },
+        );
+        if matches!(self.role, Role::Recovering) || status.role == RoleName::Recovering {
+            return false;
+        }
+        let claims_victory = matches!(status.role, RoleName::Elected | RoleName::Writer);
+        if status.ballot.term > self.term() {
+            self.adopt(status.ballot.term);
+        } else if self.leads()
+            && (status.resignation.term >= self.term()
+                || (claims_victory && status.ballot.term == self.term()))
+        {
+            // A term has two winners only if a member has voted twice, after its disk was restored. A new election settles that.
+            self.report(Event::Conflict(self.term(), peers.id(from)));
+            self.adopt(self.term().saturating_add(1));
+        }
+        self.resignation = self.resignation.max(status.resignation);
+        if status.ballot.term < self.term() && !peers.is_mutant(Mutation::TrustLowerEpochs) {
+            return false;
+        }
+        if self.leads() {
+            self.take_promise(peers, from, status);
+        } else if claims_victory && self.resignation.term < self.term() {
+            return self.promise(peers, from, (status, round), sent_after);
+        } else if status.role == RoleName::Candidate {
+            self.vote(peers, from);
+        }
+        false
+    }
+
+    /// Takes the status of a member with another table. It counts for no vote, but what it says of each key is true.
+    pub(super) fn overhear(
+        &mut self,
+        peers: &Peers,
+        from: usize,
+        status: Status,
+        sent_after: Option<Instant>,
+    ) {
+        self.record(
+            peers,
+            from,
+            Heard {
+                status,
+                sent_after,
+                is_same_shape: false,
+            },
+        );
+    }
+
+    fn record(&mut self, peers: &Peers, from: usize, heard: Heard) {
+        let theirs = &heard.status.ballot.in_sync;
+        if *theirs != self.ballot.in_sync && peers.has_in_sync_sets() {
+            self.ballot.in_sync = self
+                .ballot
+                .in_sync
+                .zip(theirs, |own, other| own.max(other).clone());
+            // A set proves that its term was won, perhaps under another table.
+            let newest = self
+                .ballot
+                .in_sync
+                .values()
+                .flatten()
+                .map(|set| set.start.term)
+                .max();
+            if let Some(term) = newest.filter(|term| *term > self.term()) {
+                self.adopt(term);
+            }
+        }
+        self.heard[from] = Some(heard);
+    }
+
+    /// Enters a higher term, which ends this member's role in the last.
+    pub(super) fn adopt(&mut self, term: u64) {
+        assert!(term >= self.term(), "terms only grow");
+        if self.leads() {
+            self.report(Event::Deposed(self.term()));
+            self.resign_in_favour_of(None);
+        }
+        if !matches!(self.role, Role::Recovering) {
+            (self.role, self.ballot.vote) = (Role::FOLLOWER, Vote::None);
+        }
+        (self.ballot.term, self.goal) = (term, None);
+    }
+
+    /// Promises the winner of this term to vote for nobody else for `down_after`. Returns whether the promise is a new one.
+    fn promise(
+        &mut self,
+        peers: &Peers,
+        from: usize,
+        (status, round): (&Status, u64),
+        sent_after: Option<Instant>,
+    ) -> bool {
+        let (is_new, is_open) = (
+            self.leader(peers) != Some(from),
+            status.role == RoleName::Writer,
+        );
+        let promise = peers.heartbeats.promise(peers.now);
+        self.leader = Some(Leader {
+            index: from,
+            term: self.term(),
+            is_open,
+            promise,
+            round,
+        });
+        // The contest is over, so there is nothing left to back off from.
+        (self.role, self.backoff_until) = (Role::FOLLOWER, self.backoff_until.min(peers.now));
+        // The goal stays until it is reached, because under load the writer is ahead at every heartbeat.
+        if is_open && self.goal.is_none() {
+            self.goal = status.copies.outer().position.zip(sent_after);
+        }
+        is_new
+    }
+
+    /// The lease counts from when the round was sent. Counting from now would let a late answer extend it beyond the promise.
+    fn take_promise(&mut self, peers: &Peers, from: usize, status: &Status) {
+        if let Some(sent_at) = status
+            .promise
+            .and_then(|round| peers.heartbeats.rounds().sent_at(round))
+        {
+            let is_mutant = peers.is_mutant(Mutation::LeaseFromArrival);
+            self.lease
+                .grant(from, if is_mutant { peers.now } else { sent_at });
+        }
+    }
+
+    pub(super) fn renew_lease(&mut self, peers: &Peers) {
+        if self.leads() {
+            let quorum = if peers.is_mutant(Mutation::SkipLease) {
+                Quorum::of_table(0, 1)
+            } else {
+                peers.quorum()
+            };
+            self.lease.renew(quorum, peers.timing().lease);
+        }
+    }
+
+    pub(super) fn handle_contact(&mut self, peers: &Peers, from: usize, contact: &Contact) {
+        if let Some(leader) = self.leader.as_mut().filter(|leader| leader.index == from) {
+            leader.promise.extend(contact, peers.timing().down_after);
+        }
+        self.lease.extend(from, contact, peers.timing().lease);
+        self.renew_lease(peers);
+    }
+
+    /// The newest resignation that this member knows.
+    pub fn resignation(&self) -> Resignation {
+        self.resignation
+    }
+
+    /// A copy that was lost, repaired or replaced counts again once it has all that the writer had at some time in this run. That
+    /// includes every write that this member has acknowledged in an earlier run.
+    pub(super) fn reach_goal(&mut self) {
+        let synced = self.local.synced;
+        if let Some((_, at)) = self.goal.take_if(|(position, _)| synced >= Some(*position)) {
+            self.caught_up_at = Some(at);
+            if !core::mem::replace(&mut self.ballot.is_trusted, true) {
+                self.report(Event::Trusted(self.term()));
+            }
+        }
+    }
+
+    /// A member without a ballot takes the newest term of enough others to intersect every majority that it was part of.
+    pub(super) fn recover(&mut self, peers: &Peers) {
+        if !matches!(self.role, Role::Recovering) {
+            return;
+        }
+        // Only answers from after the start-up wait count. By then every candidacy that had this member's vote has ended.
+        let answers = peers.others().filter_map(|index| {
+            let heard = self.heard[index].as_ref()?;
+            // A member without scopes knows no in-sync sets.
+            let is_informed = !peers.has_in_sync_sets() || peers.stream_port(index).is_none();
+            (is_informed && !peers.heartbeats.is_starting(heard.sent_after?))
+                .then_some((index, &heard.status))
+        });
+        let have_ballots = answers
+            .clone()
+            .map(|(index, status)| (index, status.role != RoleName::Recovering));
+        if peers
+            .heartbeats
+            .can_recover(peers.quorum(), have_ballots, peers.now)
+        {
+            let term = answers.fold(self.term(), |term, (_, status)| {
+                term.max(status.ballot.term)
+            });
+            // It may have voted in that term. Before the first term it cannot have acknowledged anything.
+            (self.ballot.term, self.ballot.vote, self.ballot.is_trusted) =
+                (term, Vote::Unknown, term == 0);
+            self.role = Role::FOLLOWER;
+            self.report(Event::Recovered(term));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! One member's part in choosing the writer of each domain (docs/decisions/0011-elections.md).
+//!
+//! ```text
+//! recovering --> follower --> candidate --> catching up --> opening --> writer --> handing over
+//!                   ^             |              |             |          |             |
+//!                   +-------------+--------------+-------------+----------+-------------+
+//!                     too few votes, a higher term, or a resignation
+//! ```
+//!
+//! A [`Group`] has the heartbeats and the failure detector, and a [`Domain`] for each set of keys. It knows nothing of sockets,
+//! files or keys. Its host
+//! * reports its copies with [`Domain::local_mut`], and calls [`Group::advance`] after any input and at [`Group::deadline`];
+//! * stores each [`Domain::unsaved`] ballot, but only once it neither writes nor follows in an earlier term;
+//! * sends what [`Group::poll_heartbeat`] returns, and does what [`Domain::duty`] says;
+//! * reads the clock and asks [`Domain::may_acknowledge`] before each reply to a write.
+//!
+//! These items are internal to kevy, and may change.
+
+mod catch_up;
+mod domain;
+mod hearing;
+mod peers;
+mod voting;
+mod writing;
+
+pub use catch_up::{Fetch, Obstacle};
+pub use domain::{Domain, Duty, Event, Local};
+pub use peers::Peers;
+
+use crate::{Mutation, Timing};
+use alloc::vec::Vec;
+use kevy_proto::domain::{
+    Ballot, Heartbeat, Regions, RoleName, Shape, Status, Stem, Wishes, enclosing,
+};
+use kevy_proto::election::NodeId;
+use kevy_proto::lease::{Contact, Quorum};
+use kevy_proto::time::Instant;
+
+/// What a member is started with.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The names of all members, in order.
+    pub members: Vec<NodeId>,
+    /// This member's index among them.
+    pub own: usize,
+    /// The stems of the domains, one of which is empty.
+    pub stems: Vec<Stem>,
+    /// Set if every member replicates the whole log, at this port. Writes then wait for a number of members, and a winner
+    /// consults a majority. Otherwise writes wait for an in-sync set, and a winner consults one of that.
+    pub stream_port: Option<u16>,
+    /// The constants.
+    pub timing: Timing,
+    /// A deliberate bug, for tests.
+    pub mutation: Mutation,
+}
+
+/// One member's view of its group.
+#[derive(Clone, Debug, Hash)]
+pub struct Group {
+    peers: Peers,
+    domains: Vec<Domain>,
+}
+
+impl Group {
+    /// A member that starts with the `stored` ballots, which may be of another table, or lost. `entropy` differs at each start.
+    pub fn new(config: Config, stored: &[Ballot], entropy: u64, now: Instant) -> Self {
+        let peers = Peers::new(config, entropy, now);
+        let (stems, stored): (_, Vec<_>) = (&peers.config().stems, stored.iter().collect());
+        let old_stems: Vec<_> = stored
+            .iter()
+            .map(|ballot| ballot.in_sync.stem().clone())
+            .collect();
+        let domains = stems.iter().enumerate().map(|(index, stem)| {
+            let shape = Shape::of(stem, stems);
+            let ballot = match index_of_shape(&old_stems, stem, shape) {
+                Some(same) => Some(stored[same].clone()),
+                None => Ballot::inherit(&stored, stems, index),
+            };
+            Domain::new(&peers, stem, shape, ballot)
+        });
+        Self {
+            domains: domains.collect(),
+            peers,
+        }
+    }
+
+    /// What the domains share.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// The domains, in the order of [`Config::stems`].
+    pub fn domains(&self) -> &[Domain] {
+        &self.domains
+    }
+
+    /// A domain, to hand something in.
+    pub fn domain_mut(&mut self, index: usize) -> (&mut Domain, &Peers) {
+        (&mut self.domains[index], &self.peers)
+    }
+
+    /// Sets whose votes and promises count. The host does this before it hands in the heartbeat that has changed them.
+    pub fn set_quorum(&mut self, quorum: Quorum) {
+        self.peers.quorum = quorum;
+    }
+
+    /// A sick member does not stand, and nobody waits for it.
+    pub fn set_sick(&mut self, is_sick: bool) {
+        if core::mem::replace(&mut self.peers.is_sick, is_sick) != is_sick {
+            self.peers.notify_all();
+        }
+    }
+
+    /// Takes a heartbeat of another member of this group.
+    pub fn handle_heartbeat(&mut self, heartbeat: &Heartbeat, now: Instant) {
+        let sender = self
+            .peers
+            .index_of(&heartbeat.from)
+            .filter(|index| *index != self.peers.own());
+        let Some(from) = sender.filter(|_| is_well_formed(heartbeat)) else {
+            return;
+        };
+        let sent_after = self.peers.hear(from, heartbeat, now);
+        let theirs: Vec<_> = heartbeat
+            .domains
+            .iter()
+            .map(|status| status.copies.stem().clone())
+            .collect();
+        let is_same_mode = heartbeat.stream_port.is_none() == self.peers.has_in_sync_sets();
+        for (index, domain) in self.domains.iter_mut().enumerate() {
+            let stems = &self.peers.config().stems;
+            let same = if theirs == *stems {
+                Some(index)
+            } else {
+                index_of_shape(&theirs, &stems[index], domain.shape())
+            };
+            // Votes count only among members whose domain has the same keys, so that each key has one majority at most.
+            if let Some(same) = same.filter(|_| is_same_mode) {
+                if domain.hear(
+                    &self.peers,
+                    from,
+                    (&heartbeat.domains[same], heartbeat.round),
+                    sent_after,
+                ) {
+                    self.peers.notify(from);
+                }
+            } else if let Some(status) = translate(&heartbeat.domains, stems, index) {
+                domain.overhear(&self.peers, from, status, sent_after);
+            }
+        }
+    }
+
+    /// Takes what keep-alives have shown of a member. All contacts from before a reading of the clock precede any call with it.
+    pub fn handle_contact(&mut self, from: usize, contact: &Contact) {
+        self.peers.extend(from, contact);
+        self.domains
+            .iter_mut()
+            .for_each(|domain| domain.handle_contact(&self.peers, from, contact));
+    }
+
+    /// Does what is due. `random` spreads the retries of failed candidates.
+    pub fn advance(&mut self, random: u64, now: Instant) {
+        self.peers.advance(now);
+        for domain in &mut self.domains {
+            domain.advance(&self.peers, random);
+            if domain.take_news(&self.peers) {
+                self.peers.notify_all();
+            }
+        }
+    }
+
+    /// When [`Group::advance`] is due at the latest.
+    pub fn deadline(&self) -> Instant {
+        let times = self
+            .domains
+            .iter()
+            .filter_map(|domain| domain.deadline(&self.peers));
+        let times = times
+            .chain([self.peers.heartbeats.startup_end()])
+            .chain(self.peers.deadlines());
+        times
+            .filter(|at| *at > self.peers.now)
+            .fold(self.peers.heartbeats.next_round(), Instant::min)
+    }
+
+    /// Sends all members a heartbeat ahead of the next round.
+    pub fn notify_all(&mut self) {
+        self.peers.notify_all();
+    }
+
+    /// The next heartbeat, with the index of its receiver. The host fills in its `table`.
+    pub fn poll_heartbeat(&mut self) -> Option<(usize, Heartbeat)> {
+        let (to, mut heartbeat) = self.peers.poll_heartbeat()?;
+        heartbeat.domains = self
+            .domains
+            .iter()
+            .map(|domain| domain.status(&self.peers))
+            .collect();
+        Some((to, heartbeat))
+    }
+}
+
+fn is_well_formed(heartbeat: &Heartbeat) -> bool {
+    heartbeat
+        .domains
+        .iter()
+        .all(|status| status.copies.stem() == status.ballot.in_sync.stem())
+}
+
+/// The index of the domain among `stems` that has exactly these keys.
+fn index_of_shape(stems: &[Stem], stem: &Stem, shape: Shape) -> Option<usize> {
+    stems
+        .iter()
+        .position(|other| other == stem)
+        .filter(|_| Shape::of(stem, stems) == shape)
+}
+
+/// What a member with another table says about the keys of the domain at `index` of `stems`.
+fn translate(theirs: &[Status], stems: &[Stem], index: usize) -> Option<Status> {
+    let outer = &theirs[enclosing(
+        theirs.iter().map(|status| status.copies.stem()),
+        &stems[index],
+    )?];
+    let ballots: Vec<_> = theirs.iter().map(|status| &status.ballot).collect();
+    let is_recovering = theirs
+        .iter()
+        .any(|status| status.role == RoleName::Recovering);
+    Some(Status {
+        ballot: Ballot::inherit(&ballots, stems, index)?,
+        role: if is_recovering {
+            RoleName::Recovering
+        } else {
+            outer.role
+        },
+        promise: None,
+        is_free: false,
+        resignation: outer.resignation,
+        copies: Regions::inherit(theirs.iter().map(|status| &status.copies), stems, index)?,
+        wishes: Wishes {
+            priority: None,
+            ..outer.wishes
+        },
+    })
+}

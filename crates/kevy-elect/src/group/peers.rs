@@ -1,0 +1,232 @@
+//! What all domains of a member share: the clock, the rounds of heartbeats, and who is up.
+
+use super::Config;
+use crate::{Mutation, Timing};
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
+use kevy_proto::domain::Heartbeat;
+use kevy_proto::election::NodeId;
+use kevy_proto::lease::{Contact, Heartbeats, Liveness, Quorum};
+use kevy_proto::rounds::Rounds;
+use kevy_proto::time::Instant;
+
+/// The other members, as one member sees them. They are identified by their index in [`Config::members`].
+#[derive(Clone, Debug)]
+pub struct Peers {
+    config: Arc<Config>,
+    /// The entry of this member is not used.
+    all: Vec<Peer>,
+    pub(super) heartbeats: Heartbeats,
+    pub(super) quorum: Quorum,
+    pub(super) is_sick: bool,
+    /// The last reading of the clock.
+    pub(super) now: Instant,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct Peer {
+    liveness: Liveness,
+    /// Its last round, which is echoed to it.
+    round: Option<u64>,
+    stream_port: Option<u16>,
+    is_sick: bool,
+    is_heartbeat_due: bool,
+}
+
+/// The configuration never changes, so the model checker need not hash it.
+impl Hash for Peers {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        (
+            &self.all,
+            &self.heartbeats,
+            self.quorum,
+            self.is_sick,
+            self.now,
+        )
+            .hash(state);
+    }
+}
+
+impl Peers {
+    pub(super) fn new(config: Config, entropy: u64, now: Instant) -> Self {
+        let (count, timing) = (config.members.len(), config.timing);
+        let mut heartbeats = Heartbeats::new(
+            count,
+            Rounds::new(entropy, timing.rounds()),
+            timing.down_after,
+            now,
+        );
+        if config.mutation.is(Mutation::RestartDoesNotWait) {
+            heartbeats.end_startup(now);
+        }
+        let peer = Peer {
+            liveness: Liveness::new(now),
+            round: None,
+            stream_port: None,
+            is_sick: false,
+            is_heartbeat_due: false,
+        };
+        Self {
+            all: vec![peer; count],
+            heartbeats,
+            quorum: Quorum::of_table(config.own, count),
+            is_sick: false,
+            now,
+            config: Arc::new(config),
+        }
+    }
+
+    /// What the member was started with.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// This member's index.
+    pub fn own(&self) -> usize {
+        self.config.own
+    }
+
+    /// The name of a member.
+    pub fn id(&self, index: usize) -> NodeId {
+        self.config.members[index]
+    }
+
+    /// The index of a member.
+    pub fn index_of(&self, id: &NodeId) -> Option<usize> {
+        self.config.members.binary_search(id).ok()
+    }
+
+    /// The indexes of all other members.
+    pub fn others(&self) -> impl Iterator<Item = usize> + Clone + use<> {
+        let own = self.own();
+        (0..self.all.len()).filter(move |index| *index != own)
+    }
+
+    /// Whose votes and promises count.
+    pub fn quorum(&self) -> Quorum {
+        if self.is_mutant(Mutation::QuorumOfLive) {
+            return Quorum::new(
+                self.own(),
+                (0..self.all.len())
+                    .filter(|index| !self.is_down(*index))
+                    .map(Some),
+            );
+        }
+        self.quorum
+    }
+
+    /// Whether a member has been silent for `down_after`.
+    pub fn is_down(&self, index: usize) -> bool {
+        self.all[index].liveness.is_down()
+    }
+
+    /// Whether a member has said that its disk is sick.
+    pub fn is_sick(&self, index: usize) -> bool {
+        if index == self.own() {
+            self.is_sick
+        } else {
+            self.all[index].is_sick
+        }
+    }
+
+    /// Whether a member is neither down nor sick.
+    pub fn is_healthy(&self, index: usize) -> bool {
+        !self.is_down(index) && !self.is_sick(index)
+    }
+
+    /// Whether heartbeats have lately passed in both directions.
+    pub fn is_connected(&self, index: usize) -> bool {
+        let is_silent = self.all[index]
+            .liveness
+            .is_silent_for(self.timing().down_after / 2, self.now);
+        !is_silent && self.heartbeats.is_heard_by(index, self.now)
+    }
+
+    /// Where a member without scopes streams its log.
+    pub fn stream_port(&self, index: usize) -> Option<u16> {
+        self.all[index].stream_port
+    }
+
+    pub(super) fn own_id(&self) -> NodeId {
+        self.id(self.own())
+    }
+
+    pub(super) fn timing(&self) -> &Timing {
+        &self.config.timing
+    }
+
+    pub(super) fn has_in_sync_sets(&self) -> bool {
+        self.config.stream_port.is_none()
+    }
+
+    pub(super) fn is_mutant(&self, mutation: Mutation) -> bool {
+        self.config.mutation.is(mutation)
+    }
+
+    /// Returns a time after which the heartbeat was sent, if it echoes a round of this run.
+    pub(super) fn hear(
+        &mut self,
+        from: usize,
+        heartbeat: &Heartbeat,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.now = self.now.max(now);
+        let peer = &mut self.all[from];
+        peer.liveness.hear(now);
+        // A member that has just started should not wait a round for its first echo.
+        peer.is_heartbeat_due |=
+            peer.round.replace(heartbeat.round).is_none() || heartbeat.echo.is_none();
+        (peer.stream_port, peer.is_sick) = (heartbeat.stream_port, heartbeat.is_sick);
+        self.heartbeats.acknowledge(from, heartbeat.echo?)
+    }
+
+    pub(super) fn extend(&mut self, from: usize, contact: &Contact) {
+        self.all[from].liveness.extend(contact);
+    }
+
+    pub(super) fn advance(&mut self, now: Instant) {
+        self.now = self.now.max(now);
+        for index in self.others() {
+            self.all[index]
+                .liveness
+                .expire(self.config.timing.down_after, now);
+        }
+        if self.heartbeats.next_round() <= now {
+            self.heartbeats
+                .begin_round(self.config.timing.heartbeat, now);
+            self.notify_all();
+        }
+    }
+
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
+        self.others()
+            .filter_map(|index| self.all[index].liveness.deadline(self.timing().down_after))
+    }
+
+    pub(super) fn notify(&mut self, index: usize) {
+        self.all[index].is_heartbeat_due = true;
+    }
+
+    pub(super) fn notify_all(&mut self) {
+        self.others().for_each(|index| self.notify(index));
+    }
+
+    pub(super) fn poll_heartbeat(&mut self) -> Option<(usize, Heartbeat)> {
+        let to = self
+            .others()
+            .find(|index| core::mem::take(&mut self.all[*index].is_heartbeat_due))?;
+        let heartbeat = Heartbeat {
+            from: self.own_id(),
+            to: self.id(to),
+            table: 0,
+            round: self.heartbeats.rounds().last(),
+            echo: self.all[to].round,
+            is_sick: self.is_sick,
+            stream_port: self.config.stream_port,
+            domains: Vec::new(),
+        };
+        Some((to, heartbeat))
+    }
+}

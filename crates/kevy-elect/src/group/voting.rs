@@ -1,0 +1,198 @@
+//! Who stands, who votes, and who has won.
+//!
+//! Votes only ensure that a term has one winner, and that its lease begins after all earlier ones. Voters do not compare copies,
+//! because the winner fetches the best one. The order in which members stand is therefore a matter of preference, not of safety.
+
+use super::catch_up::CatchingUp;
+use super::domain::Role;
+use super::{Domain, Event, Peers};
+use crate::Mutation;
+use core::cmp::Reverse;
+use core::time::Duration;
+use kevy_proto::domain::{RoleName, Successor};
+use kevy_proto::election::Vote;
+use kevy_proto::time::Instant;
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Candidate {
+    /// When the candidacy fails. That is before a voter that has lost its disk can vote again.
+    pub(super) until: Instant,
+}
+
+impl Domain {
+    /// Whether this member would vote in the next term.
+    pub(super) fn is_free(&self, peers: &Peers) -> bool {
+        self.may_vote(peers, self.term().saturating_add(1))
+    }
+
+    /// Whether no lease can still rest on this member when `term` begins.
+    fn may_vote(&self, peers: &Peers, term: u64) -> bool {
+        let resigned = self.resignation.term;
+        let is_bound = self
+            .leader
+            .is_some_and(|leader| leader.term > resigned && leader.promise.is_active(peers.now));
+        // A restart forgets promises. They have all expired after `down_after`, and are void if the last term was resigned.
+        let may_be_bound = peers.heartbeats.is_starting(peers.now)
+            && (resigned == 0 || resigned < term.saturating_sub(1));
+        // Where a winner needs a majority of trusted copies, the vote of another member could not help it.
+        let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
+        matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
+            && counts
+            && !may_be_bound
+            && (!is_bound || peers.is_mutant(Mutation::ForgetDownAfter))
+    }
+
+    /// The member `from` is a candidate in the present term.
+    pub(super) fn vote(&mut self, peers: &Peers, from: usize) {
+        if self.ballot.vote == Vote::None && self.may_vote(peers, self.term()) {
+            self.ballot.vote = Vote::For(peers.id(from));
+            self.report(Event::Voted(self.term(), peers.id(from)));
+            // The candidate gets its time before this member competes with it.
+            self.backoff_until = peers.now + peers.timing().election_timeout;
+        }
+    }
+
+    pub(super) fn may_stand(&self, peers: &Peers) -> bool {
+        !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
+    }
+
+    /// The member that the last writer has named, until the election for the following term is over.
+    pub fn successor(&self) -> Option<Successor> {
+        self.resignation
+            .successor
+            .filter(|_| self.term().saturating_sub(1) <= self.resignation.term)
+    }
+
+    /// The successor, if nobody has stood yet.
+    fn awaited_successor(&self, peers: &Peers) -> Option<usize> {
+        peers.index_of(
+            &self
+                .successor()
+                .filter(|_| self.term() == self.resignation.term)?
+                .id,
+        )
+    }
+
+    /// The pre-vote: a candidacy that cannot succeed would only depose a writer that others still hear.
+    fn is_electable(&self, peers: &Peers) -> bool {
+        if !(self.may_stand(peers) && self.is_free(peers) && self.durable.is_some()) {
+            return false;
+        }
+        // A successor's heartbeat carries the resignation, which frees the voters.
+        if self.awaited_successor(peers) == Some(peers.own()) {
+            return true;
+        }
+        let statuses = || {
+            peers
+                .others()
+                .filter_map(|index| Some((index, self.status_of(peers, index)?)))
+        };
+        let would_vote = statuses().filter(|(index, status)| {
+            status.is_free && peers.heartbeats.is_heard_by(*index, peers.now)
+        });
+        // In a new group, a member that first hears of a later term would have to distrust its copy.
+        let is_forming =
+            self.term() == 0 && statuses().any(|(_, status)| status.role == RoleName::Recovering);
+        self.local.wishes.priority.is_some()
+            && !is_forming
+            && peers.quorum().is_met(would_vote.map(|(index, _)| index))
+            && self.obstacle(peers).is_none()
+    }
+
+    /// When this member stands, if nothing changes. Each delay is bounded, in case the preferred member reaches no majority.
+    pub(super) fn stands_at(&self, peers: &Peers) -> Option<Instant> {
+        let Role::Follower {
+            electable_since: Some(since),
+        } = self.role
+        else {
+            return None;
+        };
+        let timing = peers.timing();
+        let for_successor = match self.awaited_successor(peers) {
+            Some(index) if index == peers.own() => return Some(since),
+            Some(index) if peers.is_healthy(index) => timing.election_timeout,
+            Some(_) | None => Duration::ZERO,
+        };
+        let own = (
+            self.local.wishes.priority?,
+            Reverse(self.local.copies.outer().position),
+            peers.own(),
+        );
+        let rivals = peers.others().filter_map(|index| {
+            let status = self.status_of(peers, index)?;
+            Some((
+                status.wishes.priority?,
+                Reverse(status.copies.outer().position),
+                index,
+            ))
+        });
+        let prefers_stale = peers.is_mutant(Mutation::OpenBeforeCatchUp);
+        let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale);
+        let stagger = timing.election_timeout / peers.config().members.len() as u32
+            * preferred.clone().count() as u32;
+        // A member of a higher priority may have just started, and be unable to stand for `down_after`.
+        let for_priority = if preferred.clone().any(|rival| rival.0 < own.0) {
+            timing.down_after
+        } else {
+            Duration::ZERO
+        };
+        Some(since.max(self.backoff_until) + for_successor.max(for_priority) + stagger)
+    }
+
+    pub(super) fn stand_if_due(&mut self, peers: &Peers) {
+        let Role::Follower { electable_since } = self.role else {
+            return;
+        };
+        let electable_since = self
+            .is_electable(peers)
+            .then(|| electable_since.unwrap_or(peers.now));
+        self.role = Role::Follower { electable_since };
+        if self.stands_at(peers).is_none_or(|at| peers.now < at) {
+            return;
+        }
+        // Copies may come from terms that no ballot knows, as when a group gets its first scope. New records must outrank them.
+        let others = peers
+            .others()
+            .filter_map(|index| self.status_of(peers, index));
+        let others = others
+            .filter(|status| status.role != RoleName::Recovering)
+            .map(|status| &status.copies);
+        let copies = others
+            .chain([&self.local.copies])
+            .flat_map(kevy_proto::domain::Regions::values);
+        let terms = copies
+            .filter_map(|copy| Some(copy.position?.term))
+            .chain([self.resignation.term]);
+        if let Some(term) = terms.fold(self.term(), u64::max).checked_add(1) {
+            self.adopt(term);
+            self.ballot.vote = Vote::For(peers.own_id());
+            self.role = Role::Candidate(Candidate {
+                until: peers.now + peers.timing().election_timeout,
+            });
+            self.report(Event::Stood(term));
+        }
+    }
+
+    pub(super) fn count_votes(&mut self, peers: &Peers, random: u64) {
+        let Role::Candidate(Candidate { until }) = self.role else {
+            return;
+        };
+        let (term, own) = (self.term(), Vote::For(peers.own_id()));
+        let vote_of = |index: usize| {
+            let ballot = &self.status_of(peers, index)?.ballot;
+            (ballot.term == term || peers.is_mutant(Mutation::CountOldVotes)).then_some(ballot.vote)
+        };
+        let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
+        if until <= peers.now || self.resignation.term >= term {
+            // A random backoff keeps two candidates from splitting the vote again.
+            let backoff = random % (peers.timing().election_timeout.as_nanos() as u64).max(1);
+            (self.role, self.backoff_until) =
+                (Role::FOLLOWER, peers.now + Duration::from_nanos(backoff));
+            self.report(Event::Lost(term));
+        } else if self.is_term_durable() && peers.quorum().is_met(supporters) {
+            self.role = Role::CatchingUp(CatchingUp::new(peers.now));
+            self.lease.reset();
+            self.report(Event::Won(term));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The writer: its in-sync set, and the hand-over.
+//!
+//! A write waits for every member of each set that a later winner might take for the newest. So the writer waits for a follower
+//! before it proposes a set with it, and goes on waiting for one until a majority has stored a set without it.
+
+use super::domain::Role;
+use super::{Domain, Duty, Peers};
+use crate::Mutation;
+use alloc::vec::Vec;
+use kevy_proto::domain::{
+    Ballot, InSync, Placement, Position, Regions, Resignation, RoleName, Successor,
+};
+use kevy_proto::election::NodeId;
+
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Writer {
+    /// The followers in the last set that a majority has stored, once there is one.
+    established: Option<Vec<NodeId>>,
+    /// A later set, which a majority has still to store.
+    proposed: Option<InSync>,
+}
+
+impl Writer {
+    pub(super) fn is_established(&self) -> bool {
+        self.established.is_some()
+    }
+}
+
+impl Domain {
+    /// Ends the catch-up.
+    ///
+    /// # Panics
+    /// Unless the duty is [`Duty::Ready`].
+    pub fn begin_opening(&mut self) {
+        assert_eq!(
+            self.duty(),
+            Duty::Ready,
+            "a winner opens only with the best copy"
+        );
+        self.role = Role::Opening;
+    }
+
+    /// The host has logged `start`, the first record of the term. With scopes that record is durable, and `followers` are
+    /// members that have every acknowledged write, with their positions.
+    ///
+    /// # Panics
+    /// Unless the duty is [`Duty::Open`].
+    pub fn open(
+        &mut self,
+        peers: &Peers,
+        start: Position,
+        followers: Vec<(NodeId, Position)>,
+        placement: Placement,
+    ) {
+        assert_eq!((self.duty(), start.term), (Duty::Open, self.term()));
+        self.ballot.is_trusted = true;
+        let established = (!peers.has_in_sync_sets()).then(Vec::new);
+        self.role = Role::Writer(Writer {
+            established,
+            proposed: None,
+        });
+        if peers.has_in_sync_sets() {
+            let (writer, shape) = (peers.own_id(), self.shape());
+            self.propose_set(InSync {
+                start,
+                version: 0,
+                writer,
+                followers,
+                end: start,
+                shape,
+                placement,
+            });
+        }
+    }
+
+    fn writer(&self) -> Option<&Writer> {
+        let (Role::Writer(writer) | Role::HandingOver(writer, _)) = &self.role else {
+            return None;
+        };
+        Some(writer)
+    }
+
+    /// Whether this member is the writer, and a majority has stored its last in-sync set.
+    pub fn may_propose(&self) -> bool {
+        self.writer()
+            .is_some_and(|writer| writer.proposed.is_none())
+    }
+
+    /// Proposes other followers for the in-sync set. Each has every acknowledged write, and writes already wait for it.
+    ///
+    /// # Panics
+    /// Unless it [may propose](Domain::may_propose).
+    pub fn propose(&mut self, followers: Vec<(NodeId, Position)>, end: Position) {
+        assert!(self.may_propose(), "one set is proposed at a time");
+        let last = self.in_sync().expect("a writer has a set").clone();
+        self.propose_set(InSync {
+            version: last.version.saturating_add(1),
+            followers,
+            end,
+            ..last
+        });
+    }
+
+    fn propose_set(&mut self, set: InSync) {
+        self.ballot.in_sync = Regions::uniform(self.local.copies.stem(), Some(set.clone()));
+        if let Role::Writer(writer) | Role::HandingOver(writer, _) = &mut self.role {
+            writer.proposed = Some(set);
+        }
+    }
+
+    /// Whether writes have to wait for a member.
+    pub fn awaits(&self, id: &NodeId) -> bool {
+        self.writer().is_some_and(|writer| {
+            let proposed = writer
+                .proposed
+                .iter()
+                .flat_map(|set| &set.followers)
+                .map(|(member, _)| member);
+            writer
+                .established
+                .iter()
+                .flatten()
+                .chain(proposed)
+                .any(|member| member == id)
+        })
+    }
+
+    pub(super) fn establish(&mut self, peers: &Peers) {
+        let Some(set) = self.writer().and_then(|writer| writer.proposed.as_ref()) else {
+            return;
+        };
+        // A member that is still in this term reports the set with any later vote.
+        let has_stored = |ballot: &Ballot| {
+            ballot.term == self.term()
+                && ballot.in_sync.only().and_then(Option::as_ref) == Some(set)
+        };
+        let others = peers.others().filter(|index| {
+            self.status_of(peers, *index)
+                .is_some_and(|status| has_stored(&status.ballot))
+        });
+        let is_stored = self.durable().is_some_and(has_stored) && peers.quorum().is_met(others);
+        if (is_stored || peers.is_mutant(Mutation::UnstoredInSyncSet))
+            && let Role::Writer(writer) | Role::HandingOver(writer, _) = &mut self.role
+        {
+            writer.established = writer
+                .proposed
+                .take()
+                .map(|set| set.followers.iter().map(|(id, _)| *id).collect());
+        }
+    }
+
+    /// Begins a hand-over: the host stops writes, and waits until the successor has them all. False unless this member writes.
+    pub fn begin_handover(&mut self, successor: Successor) -> bool {
+        if let (RoleName::Writer, Role::Writer(writer)) = (self.role(), &self.role) {
+            self.role = Role::HandingOver(writer.clone(), successor);
+            return true;
+        }
+        false
+    }
+
+    /// The target of the hand-over that is under way.
+    pub fn handover(&self) -> Option<Successor> {
+        if let Role::HandingOver(_, successor) = self.role {
+            Some(successor)
+        } else {
+            None
+        }
+    }
+
+    /// Calls the hand-over off. Nobody has heard of it.
+    pub fn abort_handover(&mut self) {
+        if let Role::HandingOver(writer, _) = &self.role {
+            self.role = Role::Writer(writer.clone());
+        }
+    }
+
+    /// The successor has everything, and is elected next. If it fails, an ordinary election follows.
+    ///
+    /// # Panics
+    /// Unless a hand-over is under way.
+    pub fn finish_handover(&mut self) {
+        assert!(self.handover().is_some(), "a hand-over was begun");
+        self.resign_in_favour_of(self.handover());
+    }
+
+    /// Gives up the term, if this member has won it.
+    pub fn resign(&mut self) {
+        if self.leads() {
+            self.resign_in_favour_of(None);
+        }
+    }
+
+    /// A resignation need not be stored: a restart never leads an old term again.
+    pub(super) fn resign_in_favour_of(&mut self, successor: Option<Successor>) {
+        assert!(
+            self.leads(),
+            "only a winner releases the promises of its term"
+        );
+        self.resignation = Resignation {
+            term: self.term(),
+            successor,
+        };
+        self.role = Role::FOLLOWER;
+        self.lease.reset();
+    }
+}

@@ -1,0 +1,100 @@
+//! What the log of a member with scopes says about its keys. These notes lie between the effects, so a crash, a repair and a
+//! copied directory all leave positions that fit the keys.
+
+use super::wire::{wire_enum, wire_struct};
+use super::{History, Position, Regions, Shape};
+use alloc::vec::Vec;
+
+/// What a member has of a region.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// It has no keys, and no position.
+    Empty,
+    /// It may have keys of unknown origin, which may exist nowhere else.
+    Unknown,
+    /// It has some of a writer's keys: its first full sync, or a deletion, is incomplete.
+    Partial,
+    /// The keys are the state at the end of this history.
+    Whole(History),
+    /// The keys are being replaced by those of a file. A start resumes that.
+    Installing(Spool),
+}
+
+wire_enum!(Contents { 0 => Empty, 1 => Unknown, 2 => Partial, 3 => Whole(history), 4 => Installing(spool) });
+
+impl Contents {
+    /// The history of a whole copy.
+    pub fn history(&self) -> Option<&History> {
+        if let Self::Whole(history) = self {
+            Some(history)
+        } else {
+            None
+        }
+    }
+}
+
+/// A durable file with the frames of a complete full sync.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Spool {
+    /// The domain that has received it, which names the file.
+    pub shape: Shape,
+    /// The state that it holds.
+    pub history: History,
+    /// The keys that it replaces may have writes that it lacks.
+    pub must_save: bool,
+}
+
+wire_struct!(Spool {
+    shape,
+    history,
+    must_save
+});
+
+/// The contents of all domains.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Copies(pub Vec<(Shape, Regions<Contents>)>);
+
+wire_struct!(Copies { 0 });
+
+/// An entry of the log about [`Copies`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Note {
+    /// Replaces all. Each run and each snapshot has one.
+    All(Copies),
+    /// Replaces the contents of one domain.
+    One(Shape, Regions<Contents>),
+    /// The next entry of effects holds a record of each of these domains, which may be none. It counts only together with that
+    /// entry. An entry without this note was written outside the group, and makes all contents unknown.
+    Records(Vec<(Shape, Position)>),
+}
+
+wire_enum!(Note { 0 => All(copies), 1 => One(shape, contents), 2 => Records(positions) });
+
+impl Copies {
+    /// Takes a note into account.
+    pub fn apply(&mut self, note: &Note) {
+        match note {
+            Note::All(copies) => self.clone_from(copies),
+            Note::One(shape, contents) => self
+                .find(*shape)
+                .into_iter()
+                .for_each(|old| old.clone_from(contents)),
+            Note::Records(positions) => {
+                for (shape, position) in positions {
+                    if let Some(Contents::Whole(history)) =
+                        self.find(*shape).and_then(Regions::only_mut)
+                    {
+                        history.advance(*position);
+                    }
+                }
+            }
+        }
+    }
+
+    fn find(&mut self, shape: Shape) -> Option<&mut Regions<Contents>> {
+        self.0
+            .iter_mut()
+            .find(|(other, _)| *other == shape)
+            .map(|(_, contents)| contents)
+    }
+}

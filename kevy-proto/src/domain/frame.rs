@@ -1,0 +1,194 @@
+//! Connections to the election port. The side that connects sends [`PREAMBLE`], and then either heartbeats or one subscription.
+//!
+//! ```text
+//! frame    length:u64  crc32c:u32  body     little-endian; the body is a `Frame` in its binary form
+//! ```
+
+use super::wire::{wire_enum, wire_struct};
+use super::{Heartbeat, History, Position, Regions, Shape, Wire};
+use crate::election::{Announcement, NodeId};
+use crate::log::checksum;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::{Buf, Bytes, BytesMut};
+
+/// Names the protocol and its version. Earlier releases take it for an invalid frame, and close the connection.
+pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v3\n";
+/// The longest frame before a subscription is accepted.
+pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
+const HEADER_BYTES: usize = 12;
+
+/// One message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// The sender's state, and what it announces beside that.
+    Heartbeat(Heartbeat, Box<Announcement>),
+    /// The sender asks for keys or records.
+    Subscribe(Subscription),
+    /// The sender ends the stream, for this reason.
+    Refused(String),
+    /// The sender has processed so many more bytes of entries.
+    Credit(u64),
+    /// Records follow, from the subscriber's position on.
+    Resume,
+    /// A full sync follows. This is the sender's history, if it has one.
+    FullSync(Option<History>),
+    /// In a full sync: log entries, each of which rebuilds a key.
+    Keys(Bytes),
+    /// In a full sync: log entries that change keys which were sent. An empty one ends the pieces of a large value.
+    Changes(Bytes),
+    /// The full sync is complete, and has led to this state. Records follow.
+    Synced(Option<History>),
+    /// Consecutive records, each a log entry.
+    Records(Vec<(Position, Bytes)>),
+    /// The subscriber is to sync its log now.
+    Sync,
+    /// The offsets that the subscriber has applied, and made durable.
+    Ack(u64, u64),
+}
+
+wire_enum!(Frame {
+    0 => Heartbeat(heartbeat, announcement), 1 => Subscribe(subscription), 2 => Refused(reason), 3 => Credit(bytes),
+    4 => Resume, 5 => FullSync(history), 6 => Keys(entries), 7 => Changes(entries), 8 => Synced(history),
+    9 => Records(records), 10 => Sync, 11 => Ack(applied, durable)
+});
+
+/// The first frame of a stream.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    /// The subscriber.
+    pub from: NodeId,
+    /// The member that it expects.
+    pub to: NodeId,
+    /// A checksum of the group's id.
+    pub group: u32,
+    /// The domain.
+    pub shape: Shape,
+    /// The term, which both must be in.
+    pub term: u64,
+    /// The keys that it wants.
+    pub region: Regions<bool>,
+    /// Where it could resume.
+    pub position: Option<Position>,
+    /// Why it wants them.
+    pub purpose: Purpose,
+}
+
+wire_struct!(Subscription {
+    from,
+    to,
+    group,
+    shape,
+    term,
+    region,
+    position,
+    purpose
+});
+
+/// Why a member subscribes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Purpose {
+    /// It follows the writer.
+    Follow,
+    /// It has won the term, and fetches the best copy.
+    CatchUp,
+    /// It has won a term in which no copy has a position, and adds the other member's keys to its own.
+    Merge,
+}
+
+wire_enum!(Purpose { 0 => Follow, 1 => CatchUp, 2 => Merge });
+
+impl Wire for Announcement {
+    fn put(&self, out: &mut BytesMut) {
+        let mut fields = BytesMut::new();
+        self.put_fields(&mut fields);
+        fields.freeze().put(out);
+    }
+
+    fn take(input: &mut Bytes) -> Option<Self> {
+        Self::of_fields(&<Bytes as Wire>::take(input)?)
+    }
+}
+
+/// Why a connection has to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FrameFault {
+    /// The connection does not begin with [`PREAMBLE`].
+    #[error(
+        "the peer is no member of a kevy group, or runs another release. All members are upgraded together"
+    )]
+    Preamble,
+    /// A frame is longer than its receiver allows.
+    #[error("a frame of {0} bytes is too long")]
+    Length(u64),
+    /// A frame has a wrong checksum, or cannot be read.
+    #[error("a frame is damaged")]
+    Damaged,
+}
+
+impl Frame {
+    /// Takes the preamble off the front of `input`. Returns false while it is incomplete.
+    ///
+    /// # Errors
+    /// If the input begins with anything else.
+    pub fn decode_preamble(input: &mut BytesMut) -> Result<bool, FrameFault> {
+        if input.starts_with(&PREAMBLE) {
+            input.advance(PREAMBLE.len());
+            return Ok(true);
+        }
+        PREAMBLE
+            .starts_with(input)
+            .then_some(false)
+            .ok_or(FrameFault::Preamble)
+    }
+
+    /// Appends the frame.
+    pub fn encode(&self, out: &mut BytesMut) {
+        let start = out.len();
+        out.extend_from_slice(&[0; HEADER_BYTES]);
+        self.put(out);
+        let (header, body) = out[start..].split_at_mut(HEADER_BYTES);
+        header[..8].copy_from_slice(&(body.len() as u64).to_le_bytes());
+        header[8..].copy_from_slice(&checksum(body).to_le_bytes());
+    }
+
+    /// Takes a frame off the front of `input`, if all of it is there.
+    ///
+    /// # Errors
+    /// If it is damaged, or its body is longer than `most_bytes`.
+    pub fn decode(input: &mut BytesMut, most_bytes: u64) -> Result<Option<Self>, FrameFault> {
+        let Some(mut header) = input.get(..HEADER_BYTES) else {
+            return Ok(None);
+        };
+        let (length, sum) = (header.get_u64_le(), header.get_u32_le());
+        if length > most_bytes {
+            return Err(FrameFault::Length(length));
+        }
+        if length > (input.len() - HEADER_BYTES) as u64 {
+            return Ok(None);
+        }
+        input.advance(HEADER_BYTES);
+        let body =
+            Some(input.split_to(length as usize).freeze()).filter(|body| checksum(body) == sum);
+        body.and_then(Self::from_bytes)
+            .map(Some)
+            .ok_or(FrameFault::Damaged)
+    }
+
+    /// How many bytes of log entries it carries, if it is of a kind that does.
+    pub fn entry_bytes(&self) -> Option<usize> {
+        if let Self::Keys(entries) | Self::Changes(entries) = self {
+            Some(entries.len())
+        } else if let Self::Records(records) = self {
+            Some(
+                records
+                    .iter()
+                    .map(|(_, entry)| entry.len() + size_of::<(Position, Bytes)>())
+                    .sum(),
+            )
+        } else {
+            None
+        }
+    }
+}

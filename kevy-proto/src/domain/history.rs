@@ -1,0 +1,127 @@
+//! Positions in the history of a domain.
+
+use super::wire::wire_struct;
+use alloc::vec::Vec;
+
+/// How many earlier branches a history names. A copy from before those counts as diverged.
+const MOST_ANCESTORS: usize = 128;
+
+/// The last record that a copy has applied. A greater position has every acknowledged write of a smaller one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position {
+    /// The term in which the record was written.
+    pub term: u64,
+    /// The number of the record.
+    pub offset: u64,
+    /// A random id that the writer drew for the term. It is 0 for a copy of an earlier release, whose records are not known.
+    pub branch: u64,
+}
+
+wire_struct!(Position {
+    term,
+    offset,
+    branch
+});
+
+/// A position, and the branches that led to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct History {
+    position: Position,
+    /// The last record of each earlier branch that this history includes, the oldest first.
+    ancestors: Vec<Position>,
+    /// Records lead from this offset to the position. Copies were merged here, so an earlier one needs a full sync.
+    base: u64,
+}
+
+wire_struct!(History {
+    position,
+    ancestors,
+    base
+});
+
+impl History {
+    /// A history that begins at `position`, with the writes of `ancestors`.
+    pub fn new(position: Position, mut ancestors: Vec<Position>) -> Self {
+        // Merged regions may have left one branch at different offsets. Only the smallest is included for all keys.
+        ancestors.sort_unstable_by_key(|end| (end.term, end.branch, end.offset));
+        ancestors.dedup_by_key(|end| end.branch);
+        ancestors.drain(..ancestors.len().saturating_sub(MOST_ANCESTORS));
+        Self {
+            position,
+            ancestors,
+            base: position.offset,
+        }
+    }
+
+    /// The last record.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// The last record of each branch, the oldest first.
+    pub fn branches(&self) -> impl Iterator<Item = Position> {
+        self.ancestors.iter().copied().chain([self.position])
+    }
+
+    /// Adds the next record.
+    pub fn advance(&mut self, next: Position) {
+        if next.branch != self.position.branch {
+            self.ancestors
+                .drain(..self.ancestors.len().saturating_sub(MOST_ANCESTORS - 1));
+            self.ancestors.push(self.position);
+        }
+        self.position = next;
+    }
+
+    /// Whether this history has all writes of a copy at `position`.
+    pub fn includes(&self, position: Position) -> bool {
+        self.branches()
+            .any(|end| end.branch == position.branch && position.offset <= end.offset)
+    }
+
+    /// Whether records alone lead from `position` to the end of this history.
+    pub fn continues(&self, position: Position) -> bool {
+        position.branch != 0 && position.offset >= self.base && self.includes(position)
+    }
+
+    /// The last record that `other` has too, if the records from there on are all that `other` lacks.
+    pub fn fork(&self, other: &Self) -> Option<Position> {
+        let shared = self.branches().filter_map(|own| {
+            Some(own.min(other.branches().find(|end| end.branch == own.branch)?))
+        });
+        shared.max().filter(|fork| self.continues(*fork))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(term: u64, offset: u64) -> Position {
+        Position {
+            term,
+            offset,
+            branch: term * 7,
+        }
+    }
+
+    #[test]
+    fn a_former_writer_diverges_where_its_successor_began() {
+        let mut former = History::new(at(1, 1), Vec::new());
+        former.advance(at(1, 2));
+        let mut successor = former.clone();
+        former.advance(at(1, 3));
+        successor.advance(at(2, 3));
+        assert!(successor.continues(at(1, 2)) && !successor.includes(former.position()));
+        assert_eq!(former.fork(&successor), Some(at(1, 2)));
+    }
+
+    #[test]
+    fn merged_copies_are_included_but_cannot_resume() {
+        let merged = History::new(at(3, 10), alloc::vec![at(1, 9), at(2, 4), at(1, 5)]);
+        assert!(
+            merged.includes(at(2, 4)) && merged.includes(at(1, 5)) && !merged.includes(at(1, 6))
+        );
+        assert!(!merged.continues(at(2, 4)));
+    }
+}

@@ -1,0 +1,23 @@
+//! What the members of a group exchange and store.
+//!
+//! A *domain* is a set of keys with one writer and one history: a scope, or the keys under no scope.
+//!
+//! These items are internal to kevy, and may change.
+
+mod copies;
+mod frame;
+mod history;
+mod regions;
+mod state;
+mod status;
+mod wire;
+
+pub use copies::{Contents, Copies, Note, Spool};
+pub use frame::{Frame, FrameFault, MAX_CONTROL_BYTES, PREAMBLE, Purpose, Subscription};
+pub use history::{History, Position};
+pub use regions::{Regions, Shape, Stem, enclosing};
+pub use state::{Ballot, MAX_STATE_BYTES, STATE_FORMAT, SavedKeys, State};
+pub use status::{
+    Copy, Heartbeat, InSync, Placement, Resignation, RoleName, Status, Successor, Wishes,
+};
+pub use wire::Wire;

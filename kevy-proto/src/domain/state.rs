@@ -1,0 +1,143 @@
+//! Format 3 of `scopes.meta`. The file is replaced as a whole.
+//!
+//! ```text
+//! kevy scopes 3
+//! node a
+//! state 0161...       a `State` in its binary form, in hexadecimal
+//! crc32c 1b2c3d4e     of all lines before
+//! ```
+
+use super::wire::wire_struct;
+use super::{InSync, Regions, Stem, Wire, enclosing};
+use crate::election::{NodeId, Vote};
+use crate::sealed::{seal, unseal};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::BytesMut;
+
+/// The number of this format.
+pub const STATE_FORMAT: u32 = 3;
+/// No file is longer.
+pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
+
+/// What a member must not forget about one domain.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Ballot {
+    /// The newest term that it knows.
+    pub term: u64,
+    /// Its vote in that term.
+    pub vote: Vote,
+    /// It has every write that it has ever acknowledged.
+    pub is_trusted: bool,
+    /// The newest in-sync set that it knows. Groups without scopes have none.
+    pub in_sync: Regions<Option<InSync>>,
+}
+
+wire_struct!(Ballot {
+    term,
+    vote,
+    is_trusted,
+    in_sync
+});
+
+impl Ballot {
+    /// The ballot of a member that knows nothing.
+    pub fn lost(stem: &Stem) -> Self {
+        Self {
+            term: 0,
+            vote: Vote::Unknown,
+            is_trusted: false,
+            in_sync: Regions::uniform(stem, None),
+        }
+    }
+
+    /// The ballot for the domain at `index` of `stems`, from the ballots `old` of another table. Terms only grow for each key.
+    pub fn inherit(old: &[&Self], stems: &[Stem], index: usize) -> Option<Self> {
+        let outer = old[enclosing(
+            old.iter().map(|ballot| ballot.in_sync.stem()),
+            &stems[index],
+        )?];
+        let inner = old
+            .iter()
+            .filter(|ballot| enclosing(stems, ballot.in_sync.stem()) == Some(index));
+        Some(Self {
+            term: inner
+                .clone()
+                .fold(outer.term, |term, ballot| term.max(ballot.term)),
+            vote: Vote::Unknown,
+            is_trusted: outer.is_trusted && inner.clone().all(|ballot| ballot.is_trusted),
+            in_sync: Regions::inherit(old.iter().map(|ballot| &ballot.in_sync), stems, index)?,
+        })
+    }
+}
+
+/// A file of keys with writes that a later writer lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedKeys {
+    /// The number in its name.
+    pub number: u64,
+    /// How many keys it has.
+    pub keys: u64,
+    /// Its length.
+    pub bytes: u64,
+}
+
+wire_struct!(SavedKeys {
+    number,
+    keys,
+    bytes
+});
+
+impl SavedKeys {
+    /// Its name in the data directory.
+    pub fn file(&self) -> String {
+        format!("unreplicated-{}.resp", self.number)
+    }
+}
+
+/// The contents of the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct State {
+    /// The member that wrote it.
+    pub node: NodeId,
+    /// One for each domain.
+    pub ballots: Vec<Ballot>,
+    /// The scopes that this member asks back, because it has lost its state or its copy.
+    pub wanted_back: Vec<Stem>,
+    /// The files of unreplicated keys, the oldest first.
+    pub saved: Vec<SavedKeys>,
+}
+
+wire_struct!(State {
+    node,
+    ballots,
+    wanted_back,
+    saved
+});
+
+impl State {
+    /// The text of the file.
+    pub fn encode(&self) -> String {
+        let mut bytes = BytesMut::new();
+        self.put(&mut bytes);
+        seal(&format!(
+            "kevy scopes {STATE_FORMAT}\nnode {}\nstate {bytes:x}\n",
+            self.node
+        ))
+    }
+
+    /// Reads a file. Returns `None` if it is damaged, or has another format.
+    pub fn decode(file: &[u8]) -> Option<Self> {
+        let text = unseal(file, MAX_STATE_BYTES)?
+            .strip_prefix(&format!("kevy scopes {STATE_FORMAT}\n"))?;
+        let digits = text.lines().nth(1)?.strip_prefix("state ")?;
+        let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+        Self::from_bytes(
+            (0..digits.len())
+                .step_by(2)
+                .map(byte)
+                .collect::<Option<_>>()?,
+        )
+    }
+}
