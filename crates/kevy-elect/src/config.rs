@@ -80,6 +80,8 @@ pub enum Mutation {
     UnstoredInSyncSet,
     /// A winner does not fetch the keys of a removed prefix.
     SkipMerge,
+    /// Members vote for each other although their tables give a scope different keys.
+    IgnoreShapes,
 }
 
 impl Mutation {

@@ -1,9 +1,12 @@
 //! What a member asks of its host.
 
-use crate::LinkId;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::StreamPosition;
 use kevy_scope::{Effect, ScopeIndex, View};
+
+/// Names a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LinkId(pub u64);
 
 /// What is to be done, in the order in which it is handed out.
 #[derive(Clone, Debug, PartialEq, Eq)]

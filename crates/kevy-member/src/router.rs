@@ -54,6 +54,28 @@ impl Router {
         }
     }
 
+    /// Logs what an operator should know of the table.
+    pub(crate) fn log_warnings(&self) {
+        let (membership, table) = (self.membership(), self.table());
+        if let Some(warning) = table.warning(membership.members().len()) {
+            tracing::warn!("[cluster] {warning}");
+        }
+        for (row, id) in table.absent_members(|id| membership.index_of(id).is_some()) {
+            let (role, result) = if id == row.writer {
+                (
+                    "writer",
+                    "Writes to it are refused, unless a member holds it already",
+                )
+            } else {
+                ("fallback", "It has none")
+            };
+            tracing::warn!(
+                "[cluster] the {role} of scope '{}', {id}, is not in peers. {result}",
+                row.prefix
+            );
+        }
+    }
+
     /// The members.
     pub fn membership(&self) -> &Membership {
         &self.membership

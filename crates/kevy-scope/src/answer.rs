@@ -43,17 +43,19 @@ pub struct View {
     pub(crate) stances: Vec<Stance>,
 }
 
+/// One scope of a [`View`].
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stance {
-    pub(crate) posture: Posture,
+pub struct Stance {
+    pub posture: Posture,
     /// Who holds the scope, or was given it. After a move, `posture` may still name the table's writer.
-    pub(crate) holder: NodeId,
+    pub holder: NodeId,
     /// Until when a write that was accepted may be acknowledged.
-    pub(crate) until: Option<Instant>,
+    pub until: Option<Instant>,
     /// This member has a complete copy that may be read.
-    pub(crate) has_keys: bool,
+    pub has_keys: bool,
     /// The scope has no writer, and this member lacks the keys to become it.
-    pub(crate) is_vacant: bool,
+    pub is_vacant: bool,
 }
 
 /// A command's keys are in scopes that are answered differently.
@@ -64,6 +66,11 @@ pub struct Split {
 }
 
 impl View {
+    #[doc(hidden)]
+    pub fn new(own: NodeId, stances: Vec<Stance>) -> Self {
+        Self { own, stances }
+    }
+
     /// What a write to a scope is told at `now`.
     pub fn answer(&self, scope: ScopeIndex, now: Instant) -> Answer {
         let leased = self.may_acknowledge(scope, now);

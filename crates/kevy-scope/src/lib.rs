@@ -35,6 +35,8 @@ mod ownership;
 mod region;
 mod table;
 
+#[doc(hidden)]
+pub use answer::Stance;
 pub use answer::{Answer, Posture, Split, View};
 pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};

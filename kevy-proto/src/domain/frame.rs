@@ -42,7 +42,7 @@ pub enum Frame {
     Synced(Option<History>),
     /// Consecutive records, each a log entry.
     Records(Vec<(Position, Bytes)>),
-    /// The subscriber is to sync its log now.
+    /// The subscriber is to sync its log now. From the subscriber: it is still installing a full sync.
     Sync,
     /// The offsets that the subscriber has applied, and made durable.
     Ack(u64, u64),

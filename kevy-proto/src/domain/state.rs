@@ -52,6 +52,11 @@ impl Ballot {
         }
     }
 
+    /// Whether it is the ballot of a member that knows nothing.
+    pub fn is_lost(&self) -> bool {
+        self.term == 0 && !self.is_trusted
+    }
+
     /// The ballot for the domain at `index` of `stems`, from the ballots `old` of another table. Terms only grow for each key.
     pub fn inherit(old: &[&Self], stems: &[Stem], index: usize) -> Option<Self> {
         let outer = old[enclosing(

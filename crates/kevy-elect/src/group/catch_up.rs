@@ -90,14 +90,14 @@ impl CatchingUp {
 impl Domain {
     /// What would keep a winner from writing, by the last statuses of the members that are up.
     pub fn obstacle(&self, peers: &Peers) -> Option<Obstacle> {
-        self.obstacles(peers).next()
-    }
-
-    /// The same for each region.
-    pub fn obstacles(&self, peers: &Peers) -> impl Iterator<Item = Obstacle> {
         self.regions()
             .into_iter()
-            .filter_map(move |stem| self.survey(peers, stem, None).err())
+            .find_map(|stem| self.obstacle_of(peers, stem))
+    }
+
+    /// The same for one region.
+    pub fn obstacle_of(&self, peers: &Peers, stem: &Stem) -> Option<Obstacle> {
+        self.survey(peers, stem, None).err()
     }
 
     /// The regions that any member tells apart.

@@ -80,6 +80,8 @@ pub struct Local {
     pub wishes: Wishes,
     /// It must not stand, not even as a successor.
     pub is_withdrawn: bool,
+    /// The term whose lease some thread of the host may still rely on. Nobody hears of its resignation until that has ended.
+    pub lease_in_use: Option<u64>,
 }
 
 /// What the host has to do with the keys of a domain.
@@ -160,6 +162,7 @@ impl Domain {
                 synced: None,
                 wishes: Wishes::default(),
                 is_withdrawn: false,
+                lease_in_use: None,
             },
             heard: vec![None; members],
             leader: None,
@@ -347,10 +350,16 @@ impl Domain {
         let news = Some((
             self.role(),
             self.is_free(peers),
-            self.resignation,
+            self.announced_resignation(),
             self.local.wishes,
         ));
         core::mem::replace(&mut self.announced, news) != news
+    }
+
+    fn announced_resignation(&self) -> Resignation {
+        Some(self.resignation)
+            .filter(|resignation| Some(resignation.term) != self.local.lease_in_use)
+            .unwrap_or_default()
     }
 
     pub(super) fn status(&self, peers: &Peers) -> Status {
@@ -376,7 +385,7 @@ impl Domain {
                 .filter(|_| is_current)
                 .map(|leader| leader.round),
             is_free: is_current && self.is_free(peers),
-            resignation: self.resignation,
+            resignation: self.announced_resignation(),
             copies: self.local.copies.clone(),
             wishes: Wishes {
                 priority: self.local.wishes.priority.filter(|_| self.may_stand(peers)),

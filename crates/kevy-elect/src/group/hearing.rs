@@ -248,8 +248,8 @@ impl Domain {
         // Only answers from after the start-up wait count. By then every candidacy that had this member's vote has ended.
         let answers = peers.others().filter_map(|index| {
             let heard = self.heard[index].as_ref()?;
-            // A member without scopes knows no in-sync sets.
-            let is_informed = !peers.has_in_sync_sets() || peers.stream_port(index).is_none();
+            // Members with scopes and members without them keep their terms apart.
+            let is_informed = peers.has_in_sync_sets() == peers.stream_port(index).is_none();
             (is_informed && !peers.heartbeats.is_starting(heard.sent_after?))
                 .then_some((index, &heard.status))
         });

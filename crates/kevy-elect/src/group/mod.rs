@@ -73,7 +73,8 @@ impl Group {
         let domains = stems.iter().enumerate().map(|(index, stem)| {
             let shape = Shape::of(stem, stems);
             let ballot = match index_of_shape(&old_stems, stem, shape) {
-                Some(same) => Some(stored[same].clone()),
+                Some(same) => Some(stored[same].clone()).filter(|ballot| !ballot.is_lost()),
+                None if stored.iter().any(|ballot| ballot.is_lost()) => None,
                 None => Ballot::inherit(&stored, stems, index),
             };
             Domain::new(&peers, stem, shape, ballot)
@@ -131,6 +132,8 @@ impl Group {
             let stems = &self.peers.config().stems;
             let same = if theirs == *stems {
                 Some(index)
+            } else if self.peers.is_mutant(Mutation::IgnoreShapes) {
+                theirs.iter().position(|stem| *stem == stems[index])
             } else {
                 index_of_shape(&theirs, &stems[index], domain.shape())
             };

@@ -126,7 +126,8 @@ impl Domain {
                 index,
             ))
         });
-        let prefers_stale = peers.is_mutant(Mutation::OpenBeforeCatchUp);
+        let prefers_stale =
+            peers.is_mutant(Mutation::OpenBeforeCatchUp) && !peers.has_in_sync_sets();
         let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale);
         let stagger = timing.election_timeout / peers.config().members.len() as u32
             * preferred.clone().count() as u32;

@@ -1,0 +1,448 @@
+//! Connections to other members: framing, flow control and timeouts.
+
+use crate::Action;
+pub(crate) use crate::LinkId;
+use bytes::{Buf, BytesMut};
+use kevy_proto::election::Announcement;
+use kevy_proto::scope::{
+    Heartbeat, LINK_PREAMBLE, LinkFrame, decode_link_frame, decode_link_preamble, peek_announcement,
+};
+use kevy_proto::time::Instant;
+use kevy_scope::Timing;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The most bytes of entries that may be sent and not yet processed; one more frame of any length may follow.
+const WINDOW_BYTES: u64 = 4 * 1024 * 1024;
+/// What a frame of entries counts beside them, so that the window also bounds the number of frames.
+const FRAME_COST_BYTES: u64 = 256;
+/// How many frames of a stream may wait to be processed.
+const INBOX_FRAMES: usize = 64 * 1024;
+/// Above this much unsent output, frames that are repeated anyway are left out.
+const OUTPUT_BYTES: usize = 64 * 1024;
+
+/// How often an idle stream shows that it is alive, within the time after which it is given up.
+const KEEPALIVES: u32 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Accepted, and no member has introduced itself yet.
+    Unknown,
+    /// Heartbeats come from the member at this index.
+    From(usize),
+    /// Heartbeats go out.
+    To,
+    /// The stream of a scope, at either end.
+    Stream,
+    /// It is closed once its output is sent.
+    Closing,
+}
+
+#[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent of each other")]
+struct Link {
+    role: Role,
+    /// The preamble has not come yet.
+    is_new: bool,
+    is_connected: bool,
+    is_announced: bool,
+    input: BytesMut,
+    output: BytesMut,
+    /// Frames of a stream that wait to be processed, and what their entries count.
+    inbox: VecDeque<LinkFrame>,
+    inbox_bytes: u64,
+    /// What was sent and not credited yet.
+    in_flight: u64,
+    /// Frames that wait for credit. Senders ask for the window before each step, so these are the rest of one step, and
+    /// the frames without entries behind it.
+    held: VecDeque<LinkFrame>,
+    /// What was processed and not credited yet.
+    owed: u64,
+    is_credit_due: bool,
+    heard_at: Instant,
+    credited_at: Instant,
+    /// Why it has ended. It stays until its user removes it, who may process the inbox first.
+    fault: Option<String>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Links {
+    by_id: BTreeMap<LinkId, Link>,
+    last_id: u64,
+    /// How many accepted connections may be without a role.
+    unknown_max: usize,
+    /// Silence before this time does not count.
+    excused_until: Instant,
+    actions: VecDeque<Action>,
+}
+
+fn cost(frame: &LinkFrame) -> u64 {
+    let has_entries = matches!(frame, LinkFrame::Keys(_) | LinkFrame::Records(..));
+    frame.entries_len() as u64 + u64::from(has_entries) * FRAME_COST_BYTES
+}
+
+impl Links {
+    pub(crate) fn new(unknown_max: usize) -> Self {
+        Self {
+            by_id: BTreeMap::new(),
+            last_id: 0,
+            unknown_max,
+            excused_until: Instant::default(),
+            actions: VecDeque::new(),
+        }
+    }
+
+    fn add(&mut self, role: Role, now: Instant) -> LinkId {
+        self.last_id += 1;
+        let is_accepted = role == Role::Unknown;
+        let preamble = if is_accepted { &[][..] } else { &LINK_PREAMBLE };
+        let link = Link {
+            role,
+            is_new: is_accepted,
+            is_connected: is_accepted,
+            is_announced: false,
+            input: BytesMut::new(),
+            output: BytesMut::from(preamble),
+            inbox: VecDeque::new(),
+            inbox_bytes: 0,
+            in_flight: 0,
+            held: VecDeque::new(),
+            owed: 0,
+            is_credit_due: false,
+            heard_at: now,
+            credited_at: now,
+            fault: None,
+        };
+        self.by_id.insert(LinkId(self.last_id), link);
+        LinkId(self.last_id)
+    }
+
+    pub(crate) fn connect(&mut self, address: String, role: Role, now: Instant) -> LinkId {
+        let id = self.add(role, now);
+        self.actions.push_back(Action::Connect(id, address));
+        id
+    }
+
+    pub(crate) fn accept(&mut self, now: Instant) -> LinkId {
+        let unknown = self.with_role(Role::Unknown);
+        if unknown.len() >= self.unknown_max {
+            self.remove(unknown[0]);
+        }
+        self.add(Role::Unknown, now)
+    }
+
+    fn with_role(&self, role: Role) -> Vec<LinkId> {
+        let links = self.by_id.iter().filter(|(_, link)| link.role == role);
+        links.map(|(id, _)| *id).collect()
+    }
+
+    /// A member has introduced itself. Its earlier connections for heartbeats are of no more use. False if it has a role already.
+    pub(crate) fn set_role(&mut self, id: LinkId, role: Role) -> bool {
+        let Some(link) = self
+            .by_id
+            .get_mut(&id)
+            .filter(|link| link.role == Role::Unknown)
+        else {
+            return false;
+        };
+        link.role = role;
+        if matches!(role, Role::From(_)) {
+            let mut all = self.with_role(role);
+            all.pop();
+            all.into_iter().for_each(|older| self.remove(older));
+        }
+        true
+    }
+
+    pub(crate) fn handle_connected(&mut self, id: LinkId) -> bool {
+        let link = self.by_id.get_mut(&id).filter(|link| link.fault.is_none());
+        link.map(|link| link.is_connected = true).is_some()
+    }
+
+    /// What has come over a connection that has not sent its preamble yet.
+    pub(crate) fn first_bytes(&self, id: LinkId) -> Option<&[u8]> {
+        let link = self.by_id.get(&id).filter(|link| link.is_new)?;
+        Some(&link.input)
+    }
+
+    pub(crate) fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
+        let link = self.by_id.get_mut(&id);
+        if let Some(link) = link.filter(|link| !matches!(link.role, Role::To | Role::Closing)) {
+            link.input.extend_from_slice(bytes);
+            link.heard_at = now;
+        }
+    }
+
+    /// Decodes what has come. Frames of a stream go to its inbox; the next other one is returned.
+    pub(crate) fn poll_frame(&mut self, id: LinkId) -> Option<(LinkFrame, Option<Announcement>)> {
+        let link = self
+            .by_id
+            .get_mut(&id)
+            .filter(|link| link.fault.is_none())?;
+        link.poll_frame().unwrap_or_else(|fault| {
+            tracing::warn!("Closing a connection between members: {fault}");
+            self.fail(id, fault);
+            None
+        })
+    }
+
+    /// The connection has ended, or is to end, for a reason that its user will ask for.
+    pub(crate) fn fail(&mut self, id: LinkId, reason: String) {
+        let Some(link) = self.by_id.get_mut(&id) else {
+            return;
+        };
+        if !matches!(link.role, Role::To | Role::Stream) {
+            self.remove(id);
+        } else if link.fault.is_none() {
+            (link.fault, link.is_connected) = (Some(reason), false);
+            (link.input, link.output) = (BytesMut::new(), BytesMut::new());
+            self.actions.push_back(Action::Close(id));
+        }
+    }
+
+    pub(crate) fn fault(&self, id: LinkId) -> Option<&str> {
+        self.by_id.get(&id)?.fault.as_deref()
+    }
+
+    /// A stream's user is done with it. One that it has refused still sends the reason.
+    pub(crate) fn release(&mut self, id: LinkId) {
+        if self
+            .by_id
+            .get(&id)
+            .is_some_and(|link| link.role != Role::Closing)
+        {
+            self.remove(id);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: LinkId) {
+        if self
+            .by_id
+            .remove(&id)
+            .is_some_and(|link| link.fault.is_none())
+        {
+            self.actions.push_back(Action::Close(id));
+        }
+    }
+
+    /// Tells the peer why, and closes the connection.
+    pub(crate) fn refuse(&mut self, id: LinkId, reason: String) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.held.clear();
+        }
+        self.finish(id, &LinkFrame::Refused(reason));
+    }
+
+    /// Sends a last frame, and closes the connection.
+    pub(crate) fn finish(&mut self, id: LinkId, frame: &LinkFrame) {
+        self.send(id, frame);
+        match self.by_id.get_mut(&id).filter(|link| link.is_connected) {
+            Some(link) => (link.role, link.input) = (Role::Closing, BytesMut::new()),
+            None => self.remove(id),
+        }
+    }
+
+    pub(crate) fn send(&mut self, id: LinkId, frame: &LinkFrame) {
+        if let Some(link) = self.by_id.get_mut(&id).filter(|link| link.fault.is_none()) {
+            if link.held.is_empty() && link.admits(frame) {
+                link.write(frame);
+            } else {
+                link.held.push_back(frame.clone());
+            }
+        }
+    }
+
+    /// Drops it unless the peer reads.
+    pub(crate) fn send_heartbeat(&mut self, id: LinkId, heartbeat: &Heartbeat, own: &Announcement) {
+        if self.is_draining(id)
+            && let Some(link) = self.by_id.get_mut(&id)
+        {
+            heartbeat.encode_with(own, &mut link.output);
+        }
+    }
+
+    /// Whether the connection is there, and its peer reads.
+    pub(crate) fn is_draining(&self, id: LinkId) -> bool {
+        let link = self.by_id.get(&id);
+        link.is_some_and(|link| {
+            link.is_connected && link.output.len() < OUTPUT_BYTES && link.held.is_empty()
+        })
+    }
+
+    /// Whether flow control allows another frame of entries.
+    pub(crate) fn has_window(&self, id: LinkId, window_bytes: usize) -> bool {
+        let (link, window) = (self.by_id.get(&id), WINDOW_BYTES.min(window_bytes as u64));
+        link.is_some_and(|link| link.is_connected && link.in_flight < window)
+    }
+
+    /// The next frame of a stream.
+    pub(crate) fn peek(&self, id: LinkId) -> Option<&LinkFrame> {
+        self.by_id.get(&id)?.inbox.front()
+    }
+
+    pub(crate) fn pop(&mut self, id: LinkId) -> Option<LinkFrame> {
+        let link = self.by_id.get_mut(&id)?;
+        let frame = link.inbox.pop_front()?;
+        link.inbox_bytes -= cost(&frame);
+        link.owed += cost(&frame);
+        Some(frame)
+    }
+
+    /// As [`Links::pop`], for a frame that no acknowledgement will follow.
+    pub(crate) fn pop_and_credit(&mut self, id: LinkId) -> Option<LinkFrame> {
+        self.by_id.get_mut(&id)?.is_credit_due = true;
+        self.pop(id)
+    }
+
+    /// This member or another was busy with a slow command at `at`.
+    pub(crate) fn excuse_silence(&mut self, at: Instant) {
+        self.excused_until = self.excused_until.max(at);
+    }
+
+    /// Gives up silent connections, sends credit, and announces output. Last in a turn.
+    pub(crate) fn drive(&mut self, timing: &Timing, now: Instant) {
+        let mut silent = Vec::new();
+        for (id, link) in self
+            .by_id
+            .iter_mut()
+            .filter(|(_, link)| link.fault.is_none())
+        {
+            let is_one_way = link.role == Role::To && link.is_connected;
+            if !is_one_way && link.heard_at.max(self.excused_until) + timing.down_after <= now {
+                silent.push(*id);
+                continue;
+            }
+            // Credit for records goes out with their acknowledgement, which follows them soon.
+            let is_due = link.owed >= WINDOW_BYTES / 8
+                || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
+                || link.credited_at + timing.down_after / KEEPALIVES <= now;
+            if link.role == Role::Stream && is_due {
+                LinkFrame::Credit(std::mem::take(&mut link.owed)).encode(&mut link.output);
+                (link.credited_at, link.is_credit_due) = (now, false);
+            }
+            if link.is_connected && !link.is_announced && !link.output.is_empty() {
+                link.is_announced = true;
+                self.actions.push_back(Action::Send(*id));
+            }
+        }
+        for id in silent {
+            self.fail(id, "it timed out".into());
+        }
+    }
+
+    pub(crate) fn output(&self, id: LinkId) -> &[u8] {
+        self.by_id.get(&id).map_or(&[], |link| &link.output)
+    }
+
+    pub(crate) fn handle_sent(&mut self, id: LinkId, count: usize) {
+        let Some(link) = self.by_id.get_mut(&id).filter(|link| link.fault.is_none()) else {
+            return;
+        };
+        link.output.advance(count);
+        link.is_announced = !link.output.is_empty();
+        if link.role == Role::Closing && link.output.is_empty() {
+            self.remove(id);
+        }
+    }
+
+    pub(crate) fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    pub(crate) fn has_actions(&self) -> bool {
+        !self.actions.is_empty()
+    }
+}
+
+impl Link {
+    /// Whether the peer is sure to have room for `frame`.
+    fn admits(&self, frame: &LinkFrame) -> bool {
+        cost(frame) == 0 || self.in_flight < WINDOW_BYTES
+    }
+
+    fn write(&mut self, frame: &LinkFrame) {
+        self.in_flight += cost(frame);
+        frame.encode(&mut self.output);
+    }
+
+    fn take_credit(&mut self, bytes: u64) {
+        self.in_flight = self.in_flight.saturating_sub(bytes);
+        while self.held.front().is_some_and(|frame| self.admits(frame))
+            && let Some(frame) = self.held.pop_front()
+        {
+            self.write(&frame);
+        }
+    }
+
+    fn poll_frame(&mut self) -> Result<Option<(LinkFrame, Option<Announcement>)>, String> {
+        if self.is_new {
+            self.is_new = !decode_link_preamble(&mut self.input).map_err(|of| of.to_string())?;
+        }
+        let is_stream = self.role == Role::Stream;
+        while !self.is_new
+            && let announcement = peek_announcement(&self.input)
+            && let Some(frame) =
+                decode_link_frame(&mut self.input, is_stream).map_err(|of| of.to_string())?
+        {
+            if !is_stream {
+                return Ok(Some((frame, announcement)));
+            }
+            if let LinkFrame::Credit(bytes) = frame {
+                self.take_credit(bytes);
+                continue;
+            }
+            let is_over = cost(&frame) > 0 && self.inbox_bytes >= WINDOW_BYTES;
+            if is_over || self.inbox.len() >= INBOX_FRAMES {
+                return Err("the peer ignores flow control".into());
+            }
+            self.inbox_bytes += cost(&frame);
+            self.inbox.push_back(frame);
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    fn carry(links: &mut Links, from: LinkId, to: LinkId) {
+        let now = Instant::default();
+        links.drive(&Timing::default(), now);
+        let bytes = links.output(from).to_vec();
+        links.handle_sent(from, bytes.len());
+        links.handle_bytes(to, &bytes, now);
+        assert!(links.poll_frame(to).is_none());
+    }
+
+    #[test]
+    fn frames_behind_one_that_fills_the_window_wait_for_credit_in_their_order() {
+        let (mut links, now) = (Links::new(1), Instant::default());
+        let (writer, follower) = (
+            links.connect(String::new(), Role::Stream, now),
+            links.accept(now),
+        );
+        links.handle_connected(writer);
+        links.set_role(follower, Role::Stream);
+        let mut entries = BytesMut::new();
+        let value = vec![b'v'; WINDOW_BYTES as usize];
+        let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &value]);
+        kevy_proto::log::push_effects(&mut entries, [effect.args()].into_iter());
+        let frames = [
+            LinkFrame::Records(1, entries.freeze()),
+            LinkFrame::Records(1, Bytes::new()),
+            LinkFrame::Synced(1),
+        ];
+        frames.iter().for_each(|frame| links.send(writer, frame));
+        let mut received = Vec::new();
+        for count in [1, 3] {
+            carry(&mut links, writer, follower);
+            assert_eq!(links.fault(follower), None);
+            received.extend(std::iter::from_fn(|| links.pop(follower)));
+            assert_eq!(received.len(), count);
+            assert_eq!(links.has_window(writer, usize::MAX), count == 3);
+            carry(&mut links, follower, writer);
+        }
+        assert!(received == frames);
+    }
+}

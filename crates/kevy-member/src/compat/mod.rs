@@ -1,0 +1,19 @@
+//! The member of earlier releases, with their protocol for scopes. It is kept for programs that were written against them.
+
+mod context;
+mod electors;
+mod feeds;
+mod follower;
+mod heartbeats;
+mod links;
+mod log;
+mod member;
+mod moves;
+mod report;
+mod source;
+mod storage;
+mod survey;
+mod writers;
+
+pub use feeds::{Feeds, Recorder, Written};
+pub use member::Member;

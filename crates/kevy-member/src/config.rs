@@ -1,0 +1,35 @@
+//! A member's configuration.
+
+use kevy_scope::{Duties, Handback, Mutation, Timing};
+use std::time::Duration;
+
+/// What a member is started with, beside its tables.
+#[derive(Clone, Debug)]
+pub struct MemberConfig {
+    /// What it follows.
+    pub duties: Duties,
+    /// The constants.
+    pub timing: Timing,
+    /// What becomes of what a fallback accepted.
+    pub handback: Handback,
+    /// Whether the host has a disk. Without one, unreplicated writes cannot be saved.
+    pub has_disk: bool,
+    /// For tests only.
+    #[doc(hidden)]
+    pub mutation: Mutation,
+}
+
+/// The settings that may change while a member runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// `min_replicas_to_write`.
+    pub min_replicas: usize,
+    /// How many replicas outside the cluster count towards it now.
+    pub outside_replicas: usize,
+    /// `min_replicas_max_lag_ms`.
+    pub max_lag: Duration,
+    /// `replica_max_staleness_ms`.
+    pub max_staleness: Option<Duration>,
+    /// `replication_buffer_size`: how much of each scope's stream is kept for followers that lag.
+    pub backlog_bytes: usize,
+}

@@ -1,0 +1,290 @@
+//! The records of a scope, as a view of the log. The newest are in memory, and older ones are read from the segments.
+//!
+//! A follower logs each record as it was written. So any member can continue another's copy, also after a restart.
+
+use super::context::Context;
+use super::feeds::{Logged, scope_of};
+use crate::LinkId;
+use crate::keys::entries_of;
+use bytes::{Bytes, BytesMut};
+use kevy_log::{BacklogReader, DiskOperation, DiskResult, DiskTask, Journal};
+use kevy_proto::domain::Position;
+use kevy_proto::log::push_selected_effects;
+use kevy_scope::{ScopeIndex, ScopeTable};
+use std::collections::{BTreeMap, VecDeque};
+
+/// How many bytes of records stay in memory: of one scope, and of all.
+const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
+/// Memory holds at most this part of the backlog.
+const TAIL_PART: usize = 8;
+/// One in so many bytes of records is indexed, up to so many.
+const INDEX: (usize, usize) = (512 * 1024, 4096);
+/// The length of one read from a segment.
+const READ_BYTES: usize = 512 * 1024;
+
+pub(super) type Record = (Position, Bytes);
+
+/// The records are no longer kept.
+#[derive(Debug)]
+pub(super) struct Gone;
+
+/// The newest records of one scope.
+#[derive(Debug, Default)]
+pub(super) struct Tail {
+    /// Consecutive records, each with whether its entry is known to concern no other scope.
+    records: VecDeque<(Logged, bool)>,
+    bytes: usize,
+    /// The offsets of some older records, with those of their log entries.
+    index: VecDeque<(u64, u64)>,
+    unindexed_bytes: usize,
+}
+
+/// Reads of the segments, for the connections that are behind the tail. They take turns.
+#[derive(Debug, Default)]
+pub(super) struct Readers {
+    by_link: BTreeMap<LinkId, Reader>,
+    last_served: Option<LinkId>,
+}
+
+#[derive(Debug)]
+struct Reader {
+    scope: ScopeIndex,
+    inner: BacklogReader,
+    /// The next entry of the log to look at, and the next record to find.
+    next_entry: u64,
+    next_record: u64,
+    /// The records of the last read. There is no other read until they are taken.
+    found: VecDeque<Record>,
+    is_gone: bool,
+}
+
+fn cost(entry: &Bytes) -> usize {
+    entry.len() + size_of::<Logged>()
+}
+
+/// The effects of `entry` that belong to `scope`.
+fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
+    let (mut selected, mut has_others) = (BytesMut::new(), false);
+    if let Some(requests) = entries_of(entry).next() {
+        requests.for_each(|effect| has_others |= scope_of(table, effect) != Some(scope));
+        if has_others {
+            push_selected_effects(&mut selected, &requests, |effect| {
+                scope_of(table, effect) == Some(scope)
+            });
+            return selected.freeze();
+        }
+    }
+    entry.clone()
+}
+
+/// Takes records until they have `most_bytes`.
+fn batch(most_bytes: usize, mut records: impl Iterator<Item = Record>) -> Vec<Record> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < most_bytes
+        && let Some(record) = records.next()
+    {
+        bytes += cost(&record.1);
+        batch.push(record);
+    }
+    batch
+}
+
+impl Tail {
+    pub(super) fn push(&mut self, record: Logged, is_selected: bool) {
+        if self
+            .records
+            .back()
+            .is_some_and(|(last, _)| last.position.offset + 1 != record.position.offset)
+        {
+            (self.records, self.bytes) = (VecDeque::new(), 0);
+        }
+        self.bytes += cost(&record.entry);
+        self.unindexed_bytes += cost(&record.entry);
+        if let Some(log_offset) = record
+            .log_offset
+            .filter(|_| self.index.is_empty() || self.unindexed_bytes >= INDEX.0)
+        {
+            self.index.drain(..self.index.len().saturating_sub(INDEX.1));
+            self.index.push_back((record.position.offset, log_offset));
+            self.unindexed_bytes = 0;
+        }
+        self.records.push_back((record, is_selected));
+    }
+}
+
+impl Context {
+    /// Shortens the tail of a scope. Each of `needs` keeps the records behind an offset, while the tail has at most so many bytes.
+    /// Returns whether the tail is longer than it would be without them.
+    pub(super) fn trim_tail(&mut self, scope: ScopeIndex, needs: &[(u64, usize)]) -> bool {
+        let limit = TAIL_BYTES
+            .0
+            .min(TAIL_BYTES.1 / self.copies.len())
+            .min(self.policy.backlog_bytes / TAIL_PART);
+        let tail = &mut self.copies[scope.index()].tail;
+        while tail.bytes > limit
+            && let Some((oldest, _)) = tail.records.front()
+        {
+            // A single record may be longer than any limit.
+            let rest = tail.bytes - cost(&oldest.entry);
+            if needs
+                .iter()
+                .any(|(offset, bytes)| *offset < oldest.position.offset && rest <= *bytes)
+            {
+                return true;
+            }
+            tail.bytes = rest;
+            tail.records.pop_front();
+        }
+        false
+    }
+
+    /// The next records behind `offset`, for the connection `link`. There are none at the end, and while the disk is read.
+    pub(super) fn read_records(
+        &mut self,
+        scope: ScopeIndex,
+        link: LinkId,
+        offset: u64,
+    ) -> Result<Vec<Record>, Gone> {
+        let (most_bytes, table, copy) = (
+            self.records_bytes(),
+            self.router.table(),
+            &mut self.copies[scope.index()],
+        );
+        let (
+            end,
+            Tail {
+                records,
+                bytes,
+                index,
+                ..
+            },
+        ) = (copy.end(), &mut copy.tail);
+        let before_tail = records
+            .front()
+            .map_or(end, |(first, _)| first.position.offset - 1);
+        if let Some(skipped) = offset.checked_sub(before_tail) {
+            self.readers.forget(link);
+            return Ok(batch(
+                most_bytes,
+                records
+                    .iter_mut()
+                    .skip(skipped as usize)
+                    .map(|(record, is_selected)| {
+                        if !std::mem::replace(is_selected, true) {
+                            let selected = select(table, scope, &record.entry);
+                            *bytes -= record.entry.len() - selected.len();
+                            record.entry = selected;
+                        }
+                        (record.position, record.entry.clone())
+                    }),
+            ));
+        }
+        let reader = self.readers.by_link.entry(link).or_insert_with(|| Reader {
+            scope,
+            inner: BacklogReader::default(),
+            next_entry: index
+                .iter()
+                .rfind(|(record, _)| *record <= offset + 1)
+                .map_or(0, |(_, entry)| *entry),
+            next_record: offset + 1,
+            found: VecDeque::new(),
+            is_gone: !self.has_backlog,
+        });
+        if reader.is_gone && reader.found.is_empty() {
+            self.readers.forget(link);
+            return Err(Gone);
+        }
+        Ok(batch(
+            most_bytes,
+            std::iter::from_fn(|| reader.found.pop_front()),
+        ))
+    }
+
+    /// The read of [`Readers::poll`] has ended.
+    pub(super) fn handle_backlog_read(&mut self, result: &DiskResult) {
+        let reader = self
+            .readers
+            .last_served
+            .and_then(|link| self.readers.by_link.get_mut(&link));
+        let Some(Reader {
+            scope,
+            inner,
+            next_entry,
+            next_record,
+            found,
+            is_gone,
+        }) = reader
+        else {
+            return;
+        };
+        let (shape, history) = (
+            self.group.domains()[scope.index()].shape(),
+            self.copies[scope.index()].history(),
+        );
+        let read = inner.handle_noted(result.clone(), |log_offset, records, entry| {
+            *next_entry = (*next_entry).max(log_offset + 1);
+            // The log may also have records of a branch that this member has left since.
+            let mut positions = records
+                .iter()
+                .filter(|(other, _)| *other == shape)
+                .map(|(_, position)| *position);
+            match positions
+                .find(|position| history.is_some_and(|history| history.includes(*position)))
+            {
+                Some(position) if position.offset == *next_record => {
+                    found.push_back((position, select(self.router.table(), *scope, &entry)));
+                    *next_record += 1;
+                }
+                Some(position) => *is_gone |= position.offset > *next_record,
+                None => {}
+            }
+        });
+        if let Err(fault) = read {
+            tracing::warn!(
+                "Cannot read the backlog in {fault}. A follower that needs this part gets a full sync"
+            );
+            *is_gone = true;
+        }
+    }
+}
+
+impl Reader {
+    fn is_due(&self) -> bool {
+        self.found.is_empty() && !self.is_gone
+    }
+}
+
+impl Readers {
+    pub(super) fn is_due(&self) -> bool {
+        self.by_link.values().any(Reader::is_due)
+    }
+
+    pub(super) fn forget(&mut self, link: LinkId) {
+        self.by_link.remove(&link);
+        self.last_served.take_if(|last| *last == link);
+    }
+
+    pub(super) fn poll(&mut self, journal: &Journal) -> Option<DiskOperation> {
+        let mut due: Vec<_> = self
+            .by_link
+            .iter_mut()
+            .filter(|(_, reader)| reader.is_due())
+            .collect();
+        due.sort_by_key(|(link, _)| Some(**link) <= self.last_served);
+        due.into_iter().find_map(|(link, reader)| {
+            let range = journal
+                .backlog()
+                .filter(|range| reader.next_entry.max(range.first) <= range.last);
+            reader.is_gone = range.is_none();
+            let operation =
+                reader
+                    .inner
+                    .poll(journal, reader.next_entry.max(range?.first), READ_BYTES)?;
+            self.last_served = Some(*link);
+            Some(DiskOperation {
+                task: DiskTask::Scopes,
+                ..operation
+            })
+        })
+    }
+}

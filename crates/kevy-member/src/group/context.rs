@@ -1,0 +1,281 @@
+//! The parts that a member's writing and following sides share.
+
+use super::backlog::{Readers, Tail};
+use super::feeds::Logged;
+use super::links::Links;
+use super::storage::Storage;
+use super::{Feeds, Host};
+use crate::rounds::{Barriers, Flushes};
+use crate::{Action, Identity, LinkId, MemberConfig, Notice, Policy, Router};
+use bytes::Bytes;
+use kevy_elect::group::{Domain, Group, Peers};
+use kevy_proto::domain::{Contents, History, Note, Position, Regions, Shape, Status, Stem};
+use kevy_proto::election::NodeId;
+use kevy_proto::log::checksum;
+use kevy_proto::rng::Rng;
+use kevy_proto::scope::StreamPosition;
+use kevy_proto::time::Instant;
+use kevy_scope::{Effect, Mutation, ScopeIndex, Timing};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// About how many bytes of keys a step of a full sync handles.
+pub(super) const CHUNK_BYTES: usize = 256 * 1024;
+/// About how many bytes of records a follower applies in one step.
+pub(super) const RECORDS_BYTES: usize = 64 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) router: Arc<Router>,
+    pub(super) feeds: Arc<Feeds>,
+    pub(super) config: MemberConfig,
+    pub(super) policy: Policy,
+    pub(super) group: Group,
+    pub(super) identity: Identity,
+    /// In the order of the table.
+    pub(super) copies: Vec<LocalCopy>,
+    pub(super) links: Links,
+    pub(super) storage: Storage,
+    pub(super) readers: Readers,
+    pub(super) barriers: Barriers,
+    pub(super) flushes: Flushes,
+    pub(super) actions: VecDeque<Action>,
+    /// The end of a move, which its client hears of behind the view that shows it.
+    pub(super) move_result: Option<Action>,
+    /// Records that have left the memory can be read from the log.
+    pub(super) has_backlog: bool,
+    /// The member is shutting down.
+    pub(super) is_leaving: bool,
+    /// Something has happened that concerns the elections or the view. The flow of records alone does not.
+    pub(super) has_news: bool,
+    pub(super) rng: Rng,
+    /// The last reading of the clock.
+    pub(super) now: Instant,
+}
+
+/// What this member has of one scope.
+#[derive(Debug)]
+pub(super) struct LocalCopy {
+    contents: Regions<Contents>,
+    /// The contents have changed, and the log has no note of that yet.
+    is_unlogged: bool,
+    pub(super) tail: Tail,
+    /// A position that survives a power loss.
+    pub(super) synced: Option<Position>,
+}
+
+impl LocalCopy {
+    pub(super) fn new(contents: Regions<Contents>) -> Self {
+        Self {
+            contents,
+            is_unlogged: false,
+            tail: Tail::default(),
+            synced: None,
+        }
+    }
+
+    pub(super) fn contents(&self) -> &Regions<Contents> {
+        &self.contents
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.contents.only() == Some(&Contents::Empty)
+    }
+
+    pub(super) fn is_unlogged(&self) -> bool {
+        self.is_unlogged
+    }
+
+    /// The history, if all keys are one whole copy.
+    pub(super) fn history(&self) -> Option<&History> {
+        self.contents.only()?.history()
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.history().map(History::position)
+    }
+
+    /// The offset of the last record.
+    pub(super) fn end(&self) -> u64 {
+        self.position().map_or(0, |position| position.offset)
+    }
+
+    fn push(&mut self, record: Logged, is_selected: bool) {
+        let Some(Contents::Whole(history)) = self.contents.only_mut() else {
+            unreachable!("only a whole copy gets records");
+        };
+        history.advance(record.position);
+        self.tail.push(record, is_selected);
+    }
+}
+
+/// A position as the simulator's observer takes it.
+pub(super) fn in_stream(position: Position) -> StreamPosition {
+    StreamPosition {
+        stream: position.branch,
+        offset: position.offset,
+    }
+}
+
+impl Context {
+    pub(super) fn timing(&self) -> Timing {
+        self.config.timing
+    }
+
+    pub(super) fn own(&self) -> NodeId {
+        self.router.membership().own().id
+    }
+
+    pub(super) fn peers(&self) -> &Peers {
+        self.group.peers()
+    }
+
+    pub(super) fn row(&self, scope: ScopeIndex) -> &kevy_scope::Scope {
+        self.router.table().scope(scope)
+    }
+
+    pub(super) fn prefix(&self, scope: ScopeIndex) -> &str {
+        self.row(scope).prefix.as_str()
+    }
+
+    pub(super) fn stem(&self, scope: ScopeIndex) -> &Stem {
+        self.copy(scope).contents.stem()
+    }
+
+    pub(super) fn is_unscoped(&self, scope: ScopeIndex) -> bool {
+        self.router.table().unscoped() == Some(scope)
+    }
+
+    /// Selects all keys of a scope.
+    pub(super) fn all_of(&self, scope: ScopeIndex) -> Regions<bool> {
+        Regions::uniform(self.stem(scope), true)
+    }
+
+    pub(super) fn domain(&self, scope: ScopeIndex) -> &Domain {
+        &self.group.domains()[scope.index()]
+    }
+
+    pub(super) fn domain_mut(&mut self, scope: ScopeIndex) -> &mut Domain {
+        self.has_news = true;
+        self.group.domain_mut(scope.index()).0
+    }
+
+    /// What a member that is up has last said about a scope.
+    pub(super) fn status(&self, scope: ScopeIndex, member: usize) -> Option<&Status> {
+        self.domain(scope).status_of(self.peers(), member)
+    }
+
+    pub(super) fn status_by_id(&self, scope: ScopeIndex, id: &NodeId) -> Option<&Status> {
+        self.status(scope, self.peers().index_of(id)?)
+    }
+
+    /// Whether a member is up, and would take the scope over.
+    pub(super) fn is_candidate(&self, scope: ScopeIndex, member: usize) -> bool {
+        self.status(scope, member)
+            .is_some_and(|status| status.wishes.priority.is_some())
+    }
+
+    pub(super) fn copy(&self, scope: ScopeIndex) -> &LocalCopy {
+        &self.copies[scope.index()]
+    }
+
+    /// Says what some keys are from now on. [`Context::log_contents`] has to precede any change of them.
+    pub(super) fn set_contents(
+        &mut self,
+        scope: ScopeIndex,
+        region: &Regions<bool>,
+        contents: &Contents,
+    ) {
+        let copy = &mut self.copies[scope.index()];
+        copy.contents.set(region, contents);
+        (copy.tail, copy.synced, copy.is_unlogged, self.has_news) =
+            (Tail::default(), None, true, true);
+    }
+
+    pub(super) fn log_contents(&mut self, scope: ScopeIndex, host: &mut dyn Host) {
+        if std::mem::take(&mut self.copies[scope.index()].is_unlogged) {
+            host.log_note(&Note::One(
+                self.domain(scope).shape(),
+                self.copy(scope).contents.clone(),
+            ));
+        }
+    }
+
+    /// Whether an install has still to read the spool of this name.
+    pub(super) fn needs_spool(&self, shape: Shape) -> bool {
+        let mut all = self.copies.iter().flat_map(|copy| copy.contents.values());
+        all.any(|contents| matches!(contents, Contents::Installing(spool) if spool.shape == shape))
+    }
+
+    /// Logs a record that was received, or that opens a term.
+    pub(super) fn log_record(
+        &mut self,
+        scope: ScopeIndex,
+        host: &mut dyn Host,
+        position: Position,
+        entry: Bytes,
+    ) {
+        let log_offset = host.log_record(
+            &Note::Records(vec![(self.domain(scope).shape(), position)]),
+            &entry,
+        );
+        self.copies[scope.index()].push(
+            Logged {
+                position,
+                entry,
+                log_offset,
+            },
+            true,
+        );
+    }
+
+    /// Takes the records that clients have written. With `awaits`, the next one wakes the member.
+    pub(super) fn take_written(&mut self, scope: ScopeIndex, awaits: bool) {
+        for record in self.feeds.take(scope, awaits) {
+            self.copies[scope.index()].push(record, false);
+        }
+    }
+
+    /// What a subscription says of its sender's group.
+    pub(super) fn group_checksum(&self) -> u32 {
+        self.identity
+            .group()
+            .map_or(self.router.membership().checksum(), |id| {
+                checksum(id.as_bytes())
+            })
+    }
+
+    /// Whether flow control allows another frame of entries. What is under way must stay well within the backlog.
+    pub(super) fn has_window(&self, link: LinkId) -> bool {
+        self.links
+            .has_window(link, self.policy.backlog_bytes / 4 + 1)
+    }
+
+    /// About how many bytes of keys a frame has.
+    pub(super) fn frame_bytes(&self) -> usize {
+        CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
+    }
+
+    /// The same for a frame of records.
+    pub(super) fn records_bytes(&self) -> usize {
+        self.frame_bytes().min(RECORDS_BYTES)
+    }
+
+    /// Ends a stream.
+    pub(super) fn release(&mut self, link: LinkId) {
+        self.links.release(link);
+        self.readers.forget(link);
+    }
+
+    pub(super) fn notice(&mut self, notice: Notice) {
+        self.actions.push_back(Action::Notice(notice));
+    }
+
+    pub(super) fn report(&mut self, effect: Effect) {
+        self.notice(Notice::Effect(effect));
+    }
+
+    pub(super) fn is_mutant(&self, mutation: Mutation) -> bool {
+        cfg!(feature = "mutations") && self.config.mutation == mutation
+    }
+}

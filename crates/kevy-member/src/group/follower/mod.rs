@@ -1,0 +1,261 @@
+//! A scope that this member does not write: it follows the writer, catches up as a winner, or deletes a copy that it does not need.
+
+mod install;
+mod lost;
+mod resync;
+mod session;
+mod spool;
+
+pub(super) use spool::file_of as spool_file;
+
+use super::Host;
+use super::context::Context;
+use install::Install;
+use kevy_elect::group::Duty;
+use kevy_proto::domain::{Position, Purpose, Regions, SavedKeys};
+use kevy_proto::rng::Rng;
+use kevy_proto::time::{Instant, Now};
+use kevy_replicate::Backoff;
+use kevy_scope::ScopeIndex;
+use session::{End, Session};
+
+/// The longest wait between two connections to one member, in heartbeats.
+const BACKOFF_BEATS: u32 = 4;
+
+#[derive(Debug)]
+pub(super) struct Follower {
+    scope: ScopeIndex,
+    session: Option<Session>,
+    /// It outlives its session if its frames are in a spool.
+    install: Option<Install>,
+    /// The upstream that was tried last, and when it may be tried again.
+    backoff: Option<(Upstream, Backoff, Instant)>,
+    /// When the copy last had everything, and a position that the writer had at a later time.
+    current_at: Option<Instant>,
+    mark: Option<(Position, Instant)>,
+    /// Why the last session failed. A reason that repeats is logged once.
+    last_fault: Option<String>,
+    saved: Vec<SavedKeys>,
+}
+
+/// Where keys come from.
+#[derive(Clone, Debug, PartialEq)]
+struct Upstream {
+    member: usize,
+    term: u64,
+    purpose: Purpose,
+    /// `None` for the whole scope.
+    region: Option<Regions<bool>>,
+}
+
+impl Upstream {
+    fn of(cx: &Context, scope: ScopeIndex) -> Option<Self> {
+        let (domain, term) = (cx.domain(scope), cx.domain(scope).term());
+        match domain.duty() {
+            // An unwanted copy is deleted only once the writer is known to have all of its writes.
+            Duty::Follow(member) if domain.local().wishes.follows || !cx.copy(scope).is_empty() => {
+                Some(Self {
+                    member,
+                    term,
+                    purpose: Purpose::Follow,
+                    region: None,
+                })
+            }
+            Duty::Fetch(fetch) => {
+                let region = Some(fetch.region.clone()).filter(|region| region.only().is_none());
+                Some(Self {
+                    member: fetch.from,
+                    term,
+                    purpose: fetch.purpose,
+                    region,
+                })
+            }
+            Duty::Follow(_) | Duty::Wait | Duty::Ready | Duty::Open | Duty::Write => None,
+        }
+    }
+}
+
+impl Follower {
+    pub(super) fn new(scope: ScopeIndex) -> Self {
+        Self {
+            scope,
+            session: None,
+            install: None,
+            backoff: None,
+            current_at: None,
+            mark: None,
+            last_fault: None,
+            saved: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.session.is_none() && self.install.is_none()
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.session.as_ref().is_some_and(Session::is_started)
+    }
+
+    pub(super) fn is_streaming(&self) -> bool {
+        self.session.as_ref().is_some_and(Session::is_streaming)
+    }
+
+    /// Whether a full sync is under way.
+    pub(super) fn is_loading(&self) -> bool {
+        self.install.is_some() || (self.is_connected() && !self.is_streaming())
+    }
+
+    /// Keys and bytes of that full sync.
+    pub(super) fn loaded(&self) -> Option<(u64, u64)> {
+        self.install.as_ref().map(Install::loaded)
+    }
+
+    /// What resyncs have saved in this run.
+    pub(super) fn saved(&self) -> &[SavedKeys] {
+        &self.saved
+    }
+
+    /// Whether the copy lags by more than `replica_max_staleness_ms`.
+    pub(super) fn is_stale(&self, cx: &Context) -> bool {
+        cx.policy
+            .max_staleness
+            .is_some_and(|most| self.current_at.is_none_or(|at| at + most < cx.now))
+    }
+
+    pub(super) fn drive(&mut self, cx: &mut Context) {
+        if let Some(install) = self.install.take_if(|install| !install.drive(cx)) {
+            self.end_install(cx, install);
+        }
+        let upstream = Upstream::of(cx, self.scope);
+        if let Some(session) = &mut self.session {
+            let is_wanted = Some(session.upstream()) == upstream.as_ref();
+            let result = if is_wanted {
+                session.drive(cx, &mut self.install)
+            } else {
+                Err(End::Done)
+            };
+            self.note_result(cx, result);
+        }
+        if self.is_idle() {
+            self.install = Install::resume(cx, self.scope);
+        }
+        if self.is_idle()
+            && let Some(upstream) = Upstream::of(cx, self.scope)
+            && self.may_connect(cx, &upstream)
+        {
+            self.session = Some(Session::connect(cx, self.scope, upstream));
+        }
+        if cx.policy.max_staleness.is_some() {
+            self.note_staleness(cx);
+        }
+    }
+
+    /// The writer's heartbeats tell where its stream ends.
+    fn note_staleness(&mut self, cx: &mut Context) {
+        let was_stale = self.is_stale(cx);
+        let writer = self
+            .session
+            .as_ref()
+            .filter(|session| session.is_streaming())
+            .map(|session| session.upstream().member);
+        let newest = writer.and_then(|writer| {
+            cx.status(self.scope, writer)?
+                .copies
+                .outer()
+                .position
+                .zip(cx.domain(self.scope).heard_after(writer))
+        });
+        for (position, at) in [self.mark.take().filter(|_| writer.is_some()), newest]
+            .into_iter()
+            .flatten()
+        {
+            if Some(position) <= cx.copy(self.scope).position() {
+                self.current_at = self.current_at.max(Some(at));
+            } else {
+                self.mark.get_or_insert((position, at));
+            }
+        }
+        cx.has_news |= was_stale != self.is_stale(cx);
+    }
+
+    fn may_connect(&mut self, cx: &mut Context, upstream: &Upstream) -> bool {
+        self.backoff.take_if(|(tried, ..)| tried != upstream);
+        let (.., at) = self.backoff.get_or_insert_with(|| {
+            let (beat, rng) = (cx.timing().beat, Rng::from_seed(cx.rng.next_u64()));
+            (
+                upstream.clone(),
+                Backoff::new(beat, beat * BACKOFF_BEATS, rng),
+                cx.now,
+            )
+        });
+        *at <= cx.now && !cx.peers().is_down(upstream.member)
+    }
+
+    fn note_result(&mut self, cx: &mut Context, result: Result<(), End>) {
+        let Err(end) = result else { return };
+        let was_streaming = self.is_streaming();
+        if let Some(session) = self.session.take() {
+            session.end(cx);
+        }
+        if let Some(install) = self.install.take_if(|install| install.needs_link()) {
+            self.end_install(cx, install);
+        }
+        match end {
+            End::Done => {}
+            End::Unwanted => self.install = Some(Install::deletion(cx, self.scope)),
+            End::Failed(reason) => {
+                if let Some((_, backoff, at)) = &mut self.backoff {
+                    if was_streaming {
+                        backoff.reset();
+                    }
+                    *at = cx.now + backoff.next();
+                }
+                if was_streaming || self.last_fault.as_ref() != Some(&reason) {
+                    tracing::warn!(
+                        "Stopped following scope '{}': {reason}",
+                        cx.prefix(self.scope)
+                    );
+                }
+                self.last_fault = Some(reason);
+            }
+        }
+    }
+
+    fn end_install(&mut self, cx: &mut Context, install: Install) {
+        self.saved.extend(install.end(cx));
+        self.saved.retain(|file| cx.storage.saved().contains(file));
+        cx.has_news = true;
+    }
+
+    pub(super) fn has_work(&self, cx: &Context) -> bool {
+        match (&self.install, &self.session) {
+            (Some(install), _) => install.has_work(cx),
+            (None, Some(session)) => {
+                session.has_work(cx)
+                    && Upstream::of(cx, self.scope).as_ref() == Some(session.upstream())
+            }
+            (None, None) => false,
+        }
+    }
+
+    /// One step, if it [has work](Self::has_work).
+    pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
+        if let Some(install) = &mut self.install {
+            install.work(cx, host, now);
+        } else if let Some(session) = &mut self.session {
+            let result = session.work(cx, host, now);
+            self.note_result(cx, result);
+        }
+        host.commit();
+        note_progress(cx, self.scope);
+    }
+}
+
+/// Tells a winner's election that its catch-up advances.
+fn note_progress(cx: &mut Context, scope: ScopeIndex) {
+    if cx.domain(scope).leads() {
+        let now = cx.now;
+        cx.domain_mut(scope).note_progress(now);
+    }
+}

@@ -1,0 +1,459 @@
+//! Replaces keys in place: it lists the keys that are here, replaces them as the new ones come, and deletes the rest.
+//!
+//! Of the [lost keys](LostKeys), those that differ from the new ones are saved in a file, durably, before they change. A large
+//! value is saved in pieces before it is known to differ, and cut off the file again if the new pieces turn out to be the same.
+
+use super::lost::LostKeys;
+use crate::group::context::{CHUNK_BYTES, Context};
+use crate::keys::{Cursor, KEYS_PER_STEP, Keys, Name, Replayer, entries_of, first_key};
+use bytes::BytesMut;
+use kevy_engine::digest::{Digest, TransferDigest};
+use kevy_engine::keyspace::{Entry, Transfer, TransferProgress};
+use kevy_engine::value::{Hash, Set};
+use kevy_engine::{Effects, Keyspace};
+use kevy_log::DiskAction;
+use kevy_proto::domain::SavedKeys;
+use kevy_proto::log::{Requests, push_request, split_effect};
+use kevy_proto::resp::encode_request;
+use kevy_proto::time::Now;
+use kevy_scope::ScopeIndex;
+use std::collections::BTreeSet;
+
+/// How much of a large value is gathered for one write and sync of the file.
+const LARGE_WRITE_BYTES: usize = 1024 * 1024;
+/// Up to so many pieces a value is compared and saved at once. It is more than one, because the writer may send a value whole
+/// that takes more memory here.
+const SMALL_PIECES: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct Resync {
+    scope: ScopeIndex,
+    /// Where the listing goes on, until it is done.
+    listing: Option<Cursor>,
+    /// The keys that were here, and that the writer has not mentioned yet.
+    old: BTreeSet<Name>,
+    /// The writer has sent all of its keys.
+    is_finished: bool,
+    lost: LostKeys,
+    saved: Option<SavedKeys>,
+    /// The write of the file that covers the next frame, or the next so many keys to delete.
+    saving: Option<(u64, usize)>,
+    large: Option<Box<LargeDump>>,
+    comparison: Option<Comparison>,
+}
+
+/// A large value on its way into the file.
+#[derive(Debug)]
+struct LargeDump {
+    transfer: Transfer,
+    /// What is not written yet.
+    bytes: BytesMut,
+    digest: TransferDigest,
+    /// Where it begins in the file.
+    offset: u64,
+    is_complete: bool,
+    /// The writer's pieces of this key come next.
+    is_compared: bool,
+}
+
+/// The last value in the file, and the writer's pieces so far.
+#[derive(Debug)]
+struct Comparison {
+    offset: u64,
+    old: TransferDigest,
+    new: TransferDigest,
+}
+
+impl Resync {
+    pub(super) fn new(scope: ScopeIndex, lost: LostKeys) -> Self {
+        Self {
+            scope,
+            listing: Some(Cursor::default()),
+            old: BTreeSet::new(),
+            is_finished: false,
+            lost,
+            saved: None,
+            saving: None,
+            large: None,
+            comparison: None,
+        }
+    }
+
+    /// The writer has no other keys.
+    pub(super) fn finish(&mut self) {
+        self.is_finished = true;
+    }
+
+    /// Whether it takes the writer's frames now. Otherwise it needs a [`Resync::step`].
+    pub(super) fn takes_frames(&self) -> bool {
+        self.listing.is_none() && self.large.is_none() && !self.is_finished
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_finished && self.listing.is_none() && self.old.is_empty()
+    }
+
+    pub(super) fn is_waiting(&self, cx: &Context) -> bool {
+        self.saving
+            .is_some_and(|(write, _)| !cx.storage.is_done(write))
+    }
+
+    /// Reports what was saved, also if the sync was interrupted.
+    pub(super) fn end(mut self, cx: &mut Context) -> Option<SavedKeys> {
+        if let Some(large) = self.large.take() {
+            self.cut(cx, large.offset);
+        }
+        let saved = self.saved?;
+        tracing::warn!(
+            "{} keys of scope '{}' had writes that the current writer may lack, and their values here are saved in {}. Review the file; `redis-cli --pipe` replays it",
+            saved.keys,
+            cx.prefix(self.scope),
+            saved.file()
+        );
+        cx.storage.note_file(saved.clone());
+        Some(saved)
+    }
+
+    /// Lists some keys, saves a piece of a large one, or deletes some that the writer does not have.
+    pub(super) fn step(&mut self, cx: &mut Context, keys: &mut Keys<'_>) {
+        if let Some(large) = self.large.take() {
+            return self.save_piece(cx, keys, large);
+        }
+        if let Some(cursor) = &mut self.listing {
+            let database = cursor.database();
+            keys.walk(cursor, |entry| {
+                self.old.insert(Name::new(database, entry.key()));
+                true
+            });
+            self.listing.take_if(|cursor| cursor.is_at_end());
+            return;
+        }
+        let count = match self.saving.take() {
+            Some((_, count)) => count,
+            None if self.lost.has_any() => {
+                let mut next = self.old.iter().take(KEYS_PER_STEP);
+                if let Some(key) = next
+                    .find(|key| {
+                        self.lost.contains(key) && is_large(keys, key) && alive(keys, key).is_some()
+                    })
+                    .cloned()
+                    && self.begin_large(keys, &key, false)
+                {
+                    return;
+                }
+                let (mut dump, mut count) = (Dump::default(), 0);
+                for key in self.old.iter().take(KEYS_PER_STEP) {
+                    if dump.bytes.len() >= CHUNK_BYTES {
+                        break;
+                    }
+                    if self.lost.contains(key) {
+                        dump.add(keys, key);
+                    }
+                    count += 1;
+                }
+                if self.save(cx, dump, count, keys.now) {
+                    return;
+                }
+                count
+            }
+            None => KEYS_PER_STEP,
+        };
+        for key in std::iter::from_fn(|| self.old.pop_first()).take(count) {
+            keys.delete(&key);
+        }
+    }
+
+    /// Saves what a frame would destroy. False if the frame has to wait for that.
+    pub(super) fn prepare(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        entries: &[u8],
+        are_keys: bool,
+    ) -> bool {
+        if !self.lost.has_any() || self.saving.take().is_some() {
+            return true;
+        }
+        self.compare(cx, entries, are_keys);
+        let mut changed = BTreeSet::new();
+        for requests in entries_of(entries) {
+            if are_keys {
+                let (key, now) = (first_key(&requests), keys.now);
+                if !self.lost.contains(&key) {
+                    continue;
+                }
+                if begins_pieces(&requests)
+                    && self.old.contains(&key)
+                    && self.begin_large(keys, &key, true)
+                {
+                    return false;
+                }
+                if !is_large(keys, &key)
+                    && keys
+                        .get(&key)
+                        .is_none_or(|old| has_same_value(&key, old, &requests, now))
+                {
+                    continue;
+                }
+            }
+            requests.for_each(|effect| {
+                changed.extend(
+                    Name::of_effect(effect)
+                        .filter(|key| self.old.contains(key) && self.lost.contains(key)),
+                );
+            });
+        }
+        if changed
+            .iter()
+            .any(|key| is_large(keys, key) && self.begin_large(keys, key, false))
+        {
+            return false;
+        }
+        let mut dump = Dump::default();
+        changed.iter().for_each(|key| dump.add(keys, key));
+        !self.save(cx, dump, 0, keys.now)
+    }
+
+    /// Begins to save `key` in pieces; says whether it can and must be.
+    fn begin_large(&mut self, keys: &mut Keys<'_>, key: &Name, is_compared: bool) -> bool {
+        let mut effects = Effects::on();
+        if alive(keys, key).is_some()
+            && let Some(transfer) = keys.keyspace_of(key).begin_transfer(&key.key, &mut effects)
+        {
+            let large = self.large.insert(Box::new(LargeDump {
+                transfer,
+                bytes: BytesMut::new(),
+                digest: TransferDigest::default(),
+                offset: self.saved.as_ref().map_or(0, |saved| saved.bytes),
+                is_complete: false,
+                is_compared,
+            }));
+            large.add(&effects);
+            self.comparison = None;
+        }
+        self.large.is_some()
+    }
+
+    /// Saves the next piece. Once all are durable it deletes the key.
+    fn save_piece(&mut self, cx: &mut Context, keys: &mut Keys<'_>, mut large: Box<LargeDump>) {
+        self.saving = None;
+        let key = &Name::of_transfer(&large.transfer);
+        if large.is_complete {
+            self.old.remove(key);
+            keys.delete(key);
+            self.saved.iter_mut().for_each(|saved| saved.keys += 1);
+            self.comparison = large.is_compared.then(|| Comparison {
+                offset: large.offset,
+                old: large.digest,
+                new: TransferDigest::default(),
+            });
+            return;
+        }
+        let mut effects = Effects::on();
+        match keys
+            .keyspace_of(key)
+            .advance_transfer(&mut large.transfer, &mut effects)
+        {
+            TransferProgress::Running => {}
+            TransferProgress::Complete => {
+                large.transfer.emit_deadline(&mut effects);
+                large.is_complete = true;
+            }
+            // The keys were reloaded. Whatever needed this one saved asks again.
+            TransferProgress::Lost => return self.cut(cx, large.offset),
+        }
+        large.add(&effects);
+        if large.is_complete || large.bytes.len() >= LARGE_WRITE_BYTES {
+            self.write(cx, std::mem::take(&mut large.bytes), 0, keys.now);
+        }
+        self.large = Some(large);
+    }
+
+    /// Takes a frame that may be a piece of the key that was saved last.
+    fn compare(&mut self, cx: &mut Context, entries: &[u8], are_keys: bool) {
+        let Some(mut comparison) = self.comparison.take_if(|_| !are_keys) else {
+            return;
+        };
+        if !entries.is_empty() {
+            entries_of(entries).for_each(|requests| {
+                requests.for_each(|effect| comparison.new.add(split_effect(effect).1));
+            });
+            self.comparison = Some(comparison);
+        } else if comparison.old == comparison.new {
+            self.saved.iter_mut().for_each(|saved| saved.keys -= 1);
+            self.cut(cx, comparison.offset);
+        }
+    }
+
+    /// Takes back what the file has from `offset` on.
+    fn cut(&mut self, cx: &mut Context, offset: u64) {
+        if let Some(saved) = self.saved.take_if(|_| offset == 0) {
+            cx.storage.remove_file(&saved);
+        } else if let Some(saved) = self.saved.as_mut().filter(|saved| saved.bytes > offset) {
+            cx.storage
+                .request(&saved.file(), DiskAction::Cut { length: offset });
+            saved.bytes = offset;
+        }
+    }
+
+    /// Applies a frame that was [prepared](Self::prepare).
+    ///
+    /// # Errors
+    /// As for [`Keys::apply`].
+    pub(super) fn apply(
+        &mut self,
+        keys: &mut Keys<'_>,
+        entries: &[u8],
+        are_keys: bool,
+    ) -> Result<(), String> {
+        for requests in entries_of(entries) {
+            if self.old.is_empty() {
+                // Nothing is in the way.
+            } else if are_keys {
+                let key = first_key(&requests);
+                let is_old = self.old.remove(&key);
+                if is_old
+                    && !is_large(keys, &key)
+                    && keys
+                        .get(&key)
+                        .is_some_and(|old| is_rebuilt_by(&key, old, &requests))
+                {
+                    continue;
+                }
+            } else {
+                // The writer's walk has passed the key without finding it, so these effects begin with nothing.
+                requests.for_each(|effect| {
+                    if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
+                        keys.delete(&key);
+                    }
+                });
+            }
+            keys.apply(&requests)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether there was anything to write.
+    fn save(&mut self, cx: &mut Context, dump: Dump, covered: usize, now: Now) -> bool {
+        if dump.keys == 0 {
+            return false;
+        }
+        self.comparison = None;
+        self.write(cx, dump.bytes, covered, now).keys += dump.keys;
+        true
+    }
+
+    fn write(
+        &mut self,
+        cx: &mut Context,
+        bytes: BytesMut,
+        covered: usize,
+        now: Now,
+    ) -> &mut SavedKeys {
+        let saved = self
+            .saved
+            .get_or_insert_with(|| cx.storage.new_file(now.unix));
+        let offset = saved.bytes;
+        saved.bytes += bytes.len() as u64;
+        self.saving = Some((
+            cx.storage.write(&saved.file(), offset, bytes.freeze()),
+            covered,
+        ));
+        saved
+    }
+}
+
+impl LargeDump {
+    fn add(&mut self, effects: &Effects) {
+        encode_for_replay(self.transfer.database(), effects, &mut self.bytes);
+        for effect in effects.iter().filter(|_| self.is_compared) {
+            self.digest.add(split_effect(effect).1);
+        }
+    }
+}
+
+/// RESP commands that rebuild some keys.
+#[derive(Default)]
+struct Dump {
+    bytes: BytesMut,
+    keys: u64,
+}
+
+impl Dump {
+    fn add(&mut self, keys: &mut Keys<'_>, key: &Name) {
+        if let Some(entry) = alive(keys, key) {
+            let mut effects = Effects::on();
+            entry.emit_effects(&mut effects);
+            encode_for_replay(key.database, &effects, &mut self.bytes);
+            self.keys += 1;
+        }
+    }
+}
+
+/// Appends effects in one database as a client would send them. They end in database 0, so that the file can be cut behind them.
+fn encode_for_replay(database: u32, effects: &Effects, out: &mut BytesMut) {
+    let select = |number: u32, out: &mut BytesMut| {
+        if database != 0 {
+            encode_request([b"SELECT", number.to_string().as_bytes()], out);
+        }
+    };
+    select(database, out);
+    for effect in effects.iter() {
+        encode_request(split_effect(effect).1.iter(), out);
+    }
+    select(0, out);
+}
+
+fn alive<'a>(keys: &'a mut Keys<'_>, key: &Name) -> Option<&'a Entry> {
+    let now = keys.now.unix;
+    keys.get(key)
+        .filter(|entry| entry.deadline().is_none_or(|deadline| deadline >= now))
+}
+
+/// Whether `key` holds a value that is too large to be compared or saved in one step.
+fn is_large(keys: &mut Keys<'_>, key: &Name) -> bool {
+    let keyspace = keys.keyspace_of(key);
+    let most_bytes = SMALL_PIECES * keyspace.piece_bytes();
+    keyspace
+        .held(&key.key)
+        .is_some_and(|entry| entry.memory_bytes() > most_bytes)
+        && keyspace.has_pieces(&key.key)
+}
+
+/// Whether an entry of a `Keys` frame announces a value in pieces.
+fn begins_pieces(requests: &Requests<'_>) -> bool {
+    let mut is_deletion = false;
+    if requests.len() == 1 {
+        requests.for_each(|effect| is_deletion = split_effect(effect).1.at(0) == b"DEL");
+    }
+    is_deletion
+}
+
+fn is_rebuilt_by(key: &Name, entry: &Entry, requests: &Requests<'_>) -> bool {
+    let (mut effects, mut encoded) = (key.effects(), BytesMut::new());
+    entry.emit_effects(&mut effects);
+    effects
+        .iter()
+        .for_each(|effect| push_request(&mut encoded, effect));
+    *requests == Requests::encoded(effects.len() as u64, &encoded)
+}
+
+/// As [`is_rebuilt_by`], in any order of the members of a set or the fields of a hash: each process has its own.
+fn has_same_value(key: &Name, entry: &Entry, requests: &Requests<'_>, now: Now) -> bool {
+    if is_rebuilt_by(key, entry, requests) {
+        return true;
+    }
+    let Entry::Object(object) = entry else {
+        return false;
+    };
+    if object.collection::<Set>().is_none() && object.collection::<Hash>().is_none() {
+        return false;
+    }
+    let mut scratch = Keyspace::new(0);
+    let mut replayer = Replayer::default();
+    requests.for_each(|effect| _ = replayer.replay(&mut scratch, effect, now));
+    scratch.held(entry.key()).is_some_and(|new| {
+        new.deadline() == entry.deadline()
+            && Digest::of_value(new, now) == Digest::of_value(entry, now)
+    })
+}

@@ -1,0 +1,283 @@
+//! `MOVE-SCOPE`, `FAILOVER` and a shutdown all hand a scope over in the same way.
+//!
+//! The target follows until it has nearly caught up. Then writes stop, the target syncs the last ones, and the writer resigns in
+//! its favour. Nothing about a hand-over is stored: after any failure an ordinary election finds the best copy.
+
+use super::context::Context;
+use super::placement::writer;
+use super::scope::{Changes, Term};
+use super::source::Subscriber;
+use crate::{Action, Notice};
+use kevy_proto::domain::{RoleName, Successor};
+use kevy_proto::scope::MoveId;
+use kevy_proto::time::Instant;
+use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
+use kevy_scope::{Effect, MoveReport, Mutation, ScopeIndex};
+use std::time::Duration;
+
+/// Writes stop once the target lags by no more than this, or does not gain on them any more.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Handover {
+    scope: ScopeIndex,
+    term: u64,
+    to: Successor,
+    /// The target's index among the members.
+    target: usize,
+    /// A client waits for the end.
+    pub(super) is_requested: bool,
+    /// When it is called off, unless the writer has resigned by then.
+    pub(super) deadline: Option<Instant>,
+    stage: Stage,
+    quiesced_at: Option<Instant>,
+    /// Keys and bytes that the target's full sync has sent.
+    copied: (u64, u64),
+}
+
+#[derive(Debug)]
+enum Stage {
+    Copying(Copying),
+    /// The last writes run.
+    Quiescing,
+    /// The target receives and syncs them.
+    Sealing,
+    /// The writer has resigned, and the target is being elected.
+    Electing,
+}
+
+#[derive(Debug)]
+struct Copying {
+    /// The target's progress, and when that last changed.
+    progress: Option<(u64, Option<u64>)>,
+    progress_at: Instant,
+    /// The offset that the target is to reach next, and since when.
+    round: Option<(u64, Instant)>,
+    /// How long the round before took.
+    last_round: Duration,
+}
+
+impl Handover {
+    pub(super) fn begin(
+        cx: &mut Context,
+        scope: ScopeIndex,
+        term: &mut Term,
+        target: usize,
+        is_permanent: bool,
+    ) -> Self {
+        let id = cx.peers().id(target);
+        if is_permanent {
+            tracing::info!("Moving scope '{}' to {id}", cx.prefix(scope));
+            cx.notice(Notice::MoveBegan(scope, id));
+        } else {
+            tracing::info!("Leaving scope '{}' to a standby, {id}", cx.prefix(scope));
+        }
+        term.source.take_refusal(target);
+        cx.has_news = true;
+        Self {
+            scope,
+            term: term.source.start().term,
+            to: Successor { id, is_permanent },
+            target,
+            is_requested: false,
+            deadline: None,
+            stage: Stage::Copying(Copying {
+                progress: None,
+                progress_at: cx.now,
+                round: None,
+                last_round: Duration::MAX,
+            }),
+            quiesced_at: None,
+            copied: (0, 0),
+        }
+    }
+
+    pub(super) fn to(&self) -> Successor {
+        self.to
+    }
+
+    pub(super) fn has_stopped_writes(&self) -> bool {
+        self.quiesced_at.is_some()
+    }
+
+    pub(super) fn has_resigned(&self) -> bool {
+        matches!(self.stage, Stage::Electing)
+    }
+
+    /// How far it has come. The outcome means nothing yet.
+    pub(super) fn status(&self, now: Instant) -> MoveReport {
+        MoveReport {
+            id: MoveId(self.term),
+            scope: self.scope,
+            to: self.to.id,
+            outcome: Outcome::Committed,
+            phase: match self.stage {
+                Stage::Copying(_) => MovePhase::Sending { last: false },
+                Stage::Quiescing => MovePhase::Quiescing,
+                Stage::Sealing => MovePhase::Sealing,
+                Stage::Electing => MovePhase::Committing,
+            },
+            quiesced: self.quiesced(now),
+            items: self.copied.0,
+            bytes: self.copied.1,
+        }
+    }
+
+    fn quiesced(&self, now: Instant) -> Duration {
+        now.saturating_since(self.quiesced_at.unwrap_or(now))
+    }
+
+    /// Returns the outcome once it is over.
+    pub(super) fn drive(&mut self, cx: &mut Context, term: Option<&mut Term>) -> Option<Outcome> {
+        if self.has_resigned() {
+            return self.outcome_of_election(cx);
+        }
+        let is_writer = cx.domain(self.scope).term() == self.term
+            && cx.domain(self.scope).may_acknowledge(cx.now);
+        let term = term.filter(|_| is_writer).ok_or(MoveFault::NotWriter);
+        term.and_then(|term| self.advance(cx, term))
+            .err()
+            .map(Outcome::Aborted)
+    }
+
+    fn advance(&mut self, cx: &mut Context, term: &mut Term) -> Result<(), MoveFault> {
+        let (scope, end) = (self.scope, cx.copy(self.scope).end());
+        if let Some(reason) = term.source.take_refusal(self.target) {
+            return Err(MoveFault::Target(reason));
+        } else if cx.status(scope, self.target).is_none() {
+            return Err(MoveFault::TargetDown);
+        } else if self.deadline.is_some_and(|at| at <= cx.now) {
+            return Err(MoveFault::Target(
+                "the target did not catch up within the timeout".into(),
+            ));
+        } else if self.quiesced(cx.now) >= cx.timing().quiesce_limit {
+            return Err(MoveFault::TooLong);
+        }
+        if let Stage::Copying(copying) = &mut self.stage {
+            let subscriber = term.source.subscriber(self.target);
+            self.copied = subscriber.map_or(self.copied, Subscriber::copied);
+            // A member that has lost its ballot could not stand.
+            let may_stand = cx
+                .status(scope, self.target)
+                .is_some_and(|status| status.role == RoleName::Follower && status.wishes.follows);
+            if copying.has_caught_up(cx, subscriber, end)?
+                && may_stand
+                && cx.domain_mut(scope).begin_handover(self.to)
+            {
+                (self.stage, self.quiesced_at) = (Stage::Quiescing, Some(cx.now));
+            }
+            return Ok(());
+        }
+        let subscriber = term
+            .source
+            .subscriber_mut(self.target)
+            .filter(|subscriber| subscriber.ack().is_some());
+        let subscriber = subscriber
+            .ok_or_else(|| MoveFault::Target("the connection to the target was lost".into()))?;
+        if term.changes == Changes::Stopped {
+            self.stage = Stage::Sealing;
+            // Replies that wait for other followers need the lease, so they go first.
+            if (subscriber.sync_to(cx, end) && term.source.is_acknowledged(cx))
+                || cx.is_mutant(Mutation::CommitBeforeOk)
+            {
+                cx.domain_mut(scope).finish_handover();
+                (self.stage, self.deadline) = (Stage::Electing, None);
+            }
+        }
+        Ok(())
+    }
+
+    fn outcome_of_election(&self, cx: &Context) -> Option<Outcome> {
+        let domain = cx.domain(self.scope);
+        let is_elected = domain.leader(cx.peers()) == Some(self.target);
+        let has_opened = domain
+            .in_sync()
+            .is_some_and(|set| set.start.term > self.term && set.writer == self.to.id);
+        // A fallback that merely stands in does not open its term before a write comes.
+        let is_standing_in =
+            is_elected && !self.to.is_permanent && cx.row(self.scope).fallback == Some(self.to.id);
+        let has_other_winner =
+            domain.leads() || (domain.leader(cx.peers()).is_some() && !is_elected);
+        let is_given_up =
+            cx.peers().is_down(self.target) || self.quiesced(cx.now) >= cx.timing().quiesce_limit;
+        let is_over =
+            is_standing_in || writer(cx, self.scope).is_some() || has_other_winner || is_given_up;
+        is_over.then(|| {
+            if has_opened || is_standing_in {
+                Outcome::Committed
+            } else {
+                Outcome::Aborted(MoveFault::Target(
+                    "the target was not seen to take over; SCOPE LIST names the writer".into(),
+                ))
+            }
+        })
+    }
+
+    /// Tells the log, and whoever asked for a move, how it went. Returns the report of a move.
+    pub(super) fn end(self, cx: &mut Context, outcome: Outcome) -> Option<MoveReport> {
+        cx.domain_mut(self.scope).abort_handover();
+        let report = self.to.is_permanent.then(|| MoveReport {
+            outcome,
+            ..self.status(cx.now)
+        })?;
+        let (prefix, to) = (cx.prefix(self.scope), self.to.id);
+        let result = match &report.outcome {
+            Outcome::Committed => {
+                let (keys, bytes, waited) =
+                    (report.items, report.bytes, report.quiesced.as_millis());
+                tracing::info!(
+                    "Moved scope '{prefix}' to {to}: {keys} keys and {bytes} bytes copied, writes waited {waited} ms"
+                );
+                Ok(())
+            }
+            Outcome::Aborted(fault) => {
+                tracing::warn!(
+                    "Moving scope '{prefix}' to {to} failed while it was {}: {fault}",
+                    report.phase
+                );
+                Err(format!("ERR '{prefix}' was not moved to {to}: {fault}"))
+            }
+        };
+        if self.is_requested {
+            cx.move_result = Some(Action::MoveEnded(result));
+        }
+        cx.report(Effect::MoveEnded {
+            report: report.clone(),
+        });
+        Some(report)
+    }
+}
+
+impl Copying {
+    fn has_caught_up(
+        &mut self,
+        cx: &Context,
+        subscriber: Option<&Subscriber>,
+        end: u64,
+    ) -> Result<bool, MoveFault> {
+        let (progress, limit) = (
+            subscriber.map(Subscriber::progress),
+            cx.timing().quiesce_limit,
+        );
+        if progress.is_some() && std::mem::replace(&mut self.progress, progress) != progress {
+            self.progress_at = cx.now;
+        }
+        if self.progress_at + limit <= cx.now {
+            return Err(MoveFault::Target(format!(
+                "it made no progress for {} s",
+                limit.as_secs()
+            )));
+        }
+        let Some((applied, _)) = subscriber.and_then(Subscriber::ack) else {
+            return Ok(false);
+        };
+        if let Some((_, since)) = self.round.take_if(|(offset, _)| *offset <= applied) {
+            let took = cx.now.saturating_since(since);
+            if took <= CAUGHT_UP_WITHIN || took >= std::mem::replace(&mut self.last_round, took) {
+                return Ok(true);
+            }
+        }
+        self.round.get_or_insert((end, cx.now));
+        Ok(applied >= end)
+    }
+}

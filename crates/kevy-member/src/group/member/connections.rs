@@ -1,0 +1,106 @@
+//! What comes over the connections between members.
+
+use super::Member;
+use crate::LinkId;
+use crate::group::links::Role;
+use kevy_proto::domain::{Frame, Heartbeat, Subscription};
+use kevy_proto::election::Announcement;
+use kevy_proto::time::Instant;
+
+impl Member {
+    /// A connection has come to the election port.
+    pub fn handle_accepted(&mut self, now: Instant) -> LinkId {
+        self.cx.links.accept(now)
+    }
+
+    /// A connection that was asked for is there. False if it is not wanted any more.
+    pub fn handle_connected(&mut self, link: LinkId) -> bool {
+        self.cx.group.notify_all();
+        self.cx.has_news = true;
+        self.cx.links.handle_connected(link)
+    }
+
+    /// A connection has ended, or could not be made. The member will ask to close it.
+    pub fn handle_closed(&mut self, link: LinkId, reason: &str) {
+        self.cx.has_news = true;
+        self.cx.links.fail(link, reason.to_owned());
+    }
+
+    /// Bytes have come.
+    pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
+        self.set_now(now);
+        self.cx.links.handle_bytes(link, bytes, now);
+        while let Some(frame) = self.cx.links.poll_frame(link) {
+            if let Frame::Heartbeat(heartbeat, announcement) = frame {
+                self.take_heartbeat(link, &heartbeat, *announcement);
+            } else if let Frame::Subscribe(request) = frame {
+                if let Err(reason) = self.subscribe(link, request) {
+                    self.cx.links.refuse(link, reason.into());
+                }
+            } else {
+                self.cx.links.remove(link);
+            }
+        }
+    }
+
+    fn take_heartbeat(&mut self, link: LinkId, heartbeat: &Heartbeat, announcement: Announcement) {
+        let (is_running, cx) = (self.is_running(), &mut self.cx);
+        let is_admitted = is_running
+            && cx.identity.admit(
+                (heartbeat.from, heartbeat.to, heartbeat.table),
+                &announcement,
+                cx.now,
+            );
+        let Some(from) = cx.peers().index_of(&heartbeat.from).filter(|_| is_admitted) else {
+            return;
+        };
+        if cx.links.set_role(link, Role::From(from)) {
+            self.heartbeats.note_connected(from, cx.now);
+        }
+        if heartbeat.stream_port.is_some() && cx.peers().stream_port(from).is_none() {
+            tracing::warn!(
+                "Waiting for member {}, which has no [cluster] scopes. Give all members the same scopes",
+                heartbeat.from
+            );
+        }
+        cx.group.set_quorum(cx.identity.quorum());
+        cx.group.handle_heartbeat(heartbeat, cx.now);
+        cx.has_news = true;
+        if let Some((shared, _)) = &self.keep_alives {
+            shared.hear(from, announcement.keep_alive, cx.now);
+        }
+        if let Some(epoch) = self.discovery.hear(from, announcement) {
+            self.take_failover_request(epoch.0);
+        }
+    }
+
+    fn subscribe(&mut self, link: LinkId, request: Subscription) -> Result<(), &'static str> {
+        let (is_running, cx) = (self.is_running(), &mut self.cx);
+        let is_meant = request.to == cx.own()
+            && request.from != cx.own()
+            && request.group == cx.group_checksum();
+        let member = cx.peers().index_of(&request.from).filter(|_| is_meant);
+        let mut scopes = self.scopes.iter_mut();
+        let scope = scopes.find(|scope| {
+            cx.domain(scope.index).shape() == request.shape
+                && cx.stem(scope.index) == request.region.stem()
+        });
+        let (member, scope) = member.zip(scope).ok_or("it is in another group, or has other [cluster] peers or scopes. Give all members the same")?;
+        if !(is_running && cx.links.set_role(link, Role::Stream)) {
+            return Err("it is starting");
+        }
+        scope.subscribe(cx, member, link, request)
+    }
+
+    /// What is to be sent over a connection.
+    pub fn output(&self, link: LinkId) -> &[u8] {
+        self.cx.links.output(link)
+    }
+
+    /// `count` bytes of that were sent. Returns whether the member has to be driven because of that.
+    pub fn handle_sent(&mut self, link: LinkId, count: usize) -> bool {
+        let was_draining = self.cx.links.is_draining(link);
+        self.cx.links.handle_sent(link, count);
+        self.cx.links.is_draining(link) != was_draining
+    }
+}

@@ -1,0 +1,266 @@
+//! Runs the elections, and tells the host and the other members what has come of them.
+
+use super::Member;
+use crate::Action;
+use crate::group::context::Context;
+use crate::group::scope::Scope;
+use kevy_elect::group::{Domain, Duty, Event};
+use kevy_proto::domain::{Contents, RoleName};
+use kevy_proto::scope::Term;
+use kevy_proto::time::Instant;
+use kevy_scope::{Effect, Posture, Report, ScopeIndex, View};
+
+/// The number by which users know a term. They count from 0.
+pub(super) fn shown(term: u64) -> Term {
+    Term(term.saturating_sub(1))
+}
+
+impl Member {
+    /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
+    pub fn set_sick(&mut self, is_sick: bool) {
+        self.cx
+            .group
+            .set_sick(is_sick || self.cx.identity.is_sick(self.cx.now));
+    }
+
+    pub(super) fn report_copies(&mut self) {
+        for scope in &mut self.scopes {
+            self.cx
+                .group
+                .domain_mut(scope.index.index())
+                .0
+                .local_mut()
+                .lease_in_use = scope.source().map(|source| source.start().term);
+            scope.intent.report(
+                &mut self.cx,
+                scope.index,
+                scope.handover.as_ref().map(|handover| handover.to().id),
+            );
+        }
+    }
+
+    pub(super) fn drive_elections(&mut self) {
+        self.drive_members();
+        self.report_copies();
+        let cx = &mut self.cx;
+        cx.group.set_quorum(cx.identity.quorum());
+        cx.group.advance(cx.rng.next_u64(), cx.now);
+        for scope in self.scopes.iter().map(|scope| scope.index) {
+            while let Some(event) = cx.group.domain_mut(scope.index()).0.poll_event() {
+                take_event(cx, scope, event);
+            }
+            // A winner that will not get to write makes way at once.
+            let domain = cx.domain(scope);
+            if domain.leads()
+                && domain.duty() != Duty::Write
+                && (cx.is_leaving || cx.peers().is_sick(cx.peers().own()))
+            {
+                cx.domain_mut(scope).resign();
+            }
+        }
+        self.directory_of.take_if(|_| {
+            cx.group
+                .domains()
+                .iter()
+                .all(|domain| domain.ballot().is_trusted)
+        });
+        self.hand_back();
+    }
+
+    /// Ends a turn in which the elections have run.
+    pub(super) fn announce(&mut self) {
+        self.report_copies();
+        self.save();
+        self.publish_view();
+        self.heartbeats.drive(&mut self.cx);
+        self.decide_yielding();
+        if !self.is_yielding {
+            let own = self.discovery.announcement(self.cx.now);
+            self.heartbeats.send(&mut self.cx, own);
+        }
+        self.elections_at = self
+            .heartbeats
+            .deadlines(&self.cx)
+            .fold(self.cx.group.deadline(), Instant::min);
+    }
+
+    pub(super) fn publish_view(&mut self) {
+        let (cx, old) = (&mut self.cx, self.view.as_ref());
+        let before = |scope: &Scope| old.map(|view| view.posture(scope.index));
+        let view = View::new(
+            cx.own(),
+            self.scopes
+                .iter()
+                .map(|scope| scope.stance(cx, before(scope)))
+                .collect(),
+        );
+        if Some(&view) == old {
+            return;
+        }
+        let is_open = |posture| matches!(posture, Posture::Open | Posture::FirstWrite);
+        for (before, scope) in self.scopes.iter().map(|scope| (before(scope), scope.index)) {
+            let term = shown(cx.domain(scope).term());
+            match (before.is_some_and(is_open), is_open(view.posture(scope))) {
+                (false, true) => {
+                    tracing::info!(
+                        "Now the writer of scope '{}', in term {term}",
+                        cx.prefix(scope)
+                    );
+                    cx.report(Effect::Opened { scope, term });
+                }
+                (true, false) => {
+                    tracing::info!("No longer the writer of scope '{}'", cx.prefix(scope));
+                    cx.report(Effect::Closed { scope });
+                }
+                _ => {}
+            }
+        }
+        if let Some((shared, _)) = &self.keep_alives {
+            let leases = cx
+                .group
+                .domains()
+                .iter()
+                .enumerate()
+                .map(|(index, domain)| ((index, domain.term()), domain.lease()));
+            let leases = leases.filter(|(_, lease)| lease.end().is_some());
+            shared.hold(
+                leases.clone(),
+                cx.peers().quorum(),
+                leases.filter_map(|(_, lease)| lease.end()).max(),
+            );
+        }
+        cx.actions.push_back(Action::Publish(view.clone()));
+        self.view = Some(view);
+    }
+
+    /// A sick writer falls silent if healthy members can take over. If its disk recovers before its lease ends, nobody notices.
+    fn decide_yielding(&mut self) {
+        let (cx, peers) = (&self.cx, self.cx.peers());
+        let healthy = || peers.others().filter(|index| peers.is_healthy(*index));
+        let has_successor = |scope: &Scope| {
+            healthy().any(|index| cx.is_candidate(scope.index, index))
+                && healthy().any(|index| cx.domain(scope.index).awaits(&peers.id(index)))
+        };
+        // One round tells the others, who then test their disks.
+        let is_sick = peers.is_sick(peers.own());
+        let was_sick = std::mem::replace(&mut self.was_sick, is_sick);
+        let is_yielding = was_sick
+            && is_sick
+            && peers.quorum().is_met_by(healthy())
+            && self.scopes.iter().any(has_successor);
+        if is_yielding != self.is_yielding {
+            self.keep_alives
+                .iter()
+                .for_each(|(shared, _)| shared.set_yielding(is_yielding));
+        }
+        if is_yielding && !self.is_yielding {
+            tracing::error!(
+                "The disk is full, failing or hung, or a command is stuck: unless that ends, standbys take this member's scopes over"
+            );
+        }
+        self.is_yielding = is_yielding;
+    }
+
+    /// Goes on with a change of members. This member is ready once it has stored what a majority knows, and all writers stay.
+    fn drive_members(&mut self) {
+        let (cx, peers) = (&self.cx, self.cx.peers());
+        if !cx.identity.is_due(cx.now) {
+            return;
+        }
+        let has_caught_up = |domain: &Domain, since| {
+            let is_recent = |index: &usize| {
+                domain.heard_after(*index) >= Some(since)
+                    && domain
+                        .status_of(peers, *index)
+                        .is_some_and(|status| status.role != RoleName::Recovering)
+            };
+            let stays = |id| {
+                cx.router.membership().configured().contains(id) || peers.index_of(id).is_none()
+            };
+            domain.durable() == Some(domain.ballot())
+                && domain.in_sync().is_none_or(|set| stays(&set.writer))
+                && peers.quorum().is_met(peers.others().filter(is_recent))
+        };
+        let is_ready = cx.identity.members().catch_up_since().is_some_and(|since| {
+            cx.group
+                .domains()
+                .iter()
+                .all(|domain| has_caught_up(domain, since))
+        });
+        let now = cx.now;
+        self.cx.identity.drive(is_ready, now);
+        if self
+            .serving_primary(now)
+            .is_some_and(|(id, _)| self.cx.identity.members().is_leaving(&id, now))
+        {
+            self.request_failover(now);
+        }
+    }
+}
+
+fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
+    let prefix = cx.prefix(scope);
+    match event {
+        Event::Recovered(_) => {
+            if cx.is_unscoped(scope) {
+                tracing::info!("Learned scope ownership from the other members");
+            }
+            disown_foreign_copy(cx, scope);
+        }
+        Event::Trusted(_) | Event::Voted(..) | Event::Won(_) => {
+            tracing::debug!("Scope '{prefix}': {event:?}")
+        }
+        Event::Stood(term)
+            if cx
+                .domain(scope)
+                .in_sync()
+                .is_some_and(|set| set.writer != cx.own()) =>
+        {
+            tracing::info!("Taking over scope '{prefix}' in term {}", shown(term));
+            cx.report(Effect::Report(Report::TakingOver {
+                scope,
+                term: shown(term),
+            }));
+        }
+        Event::Stood(term) => {
+            tracing::info!("Standing for scope '{prefix}' in term {}", shown(term))
+        }
+        Event::Lost(term) => tracing::info!(
+            "Lost the election for scope '{prefix}' in term {}",
+            shown(term)
+        ),
+        Event::Skipped(_, id) => tracing::warn!(
+            "The copy of scope '{prefix}' at {id} is ahead, and cannot be fetched. Check that member and the network"
+        ),
+        Event::GaveUp(_) => tracing::warn!(
+            "Giving up scope '{prefix}': no current copy can be fetched, or no majority answers"
+        ),
+        Event::Deposed(term) => tracing::warn!(
+            "Term {} of scope '{prefix}' is over, because a later one has begun",
+            shown(term)
+        ),
+        Event::Conflict(_, id) => tracing::error!(
+            "{id} knows another winner of this member's term of scope '{prefix}'. Was a member restored from a backup?"
+        ),
+    }
+}
+
+/// A directory that came without its state may be another group's. Its position must not outrank this group's copies.
+fn disown_foreign_copy(cx: &mut Context, scope: ScopeIndex) {
+    let ballot = cx.domain(scope).ballot();
+    let foreign = cx
+        .copy(scope)
+        .contents()
+        .zip(&ballot.in_sync, |contents, set| {
+            contents
+                .history()
+                .zip(set.as_ref().filter(|set| set.start.branch != 0))
+                .is_some_and(|(history, set)| {
+                    let is_later = history.position().term >= set.start.term;
+                    is_later && history.branches().all(|end| end.branch != set.start.branch)
+                })
+        });
+    if foreign.values().any(|is_foreign| *is_foreign) {
+        cx.set_contents(scope, &foreign, &Contents::Unknown);
+    }
+}

@@ -1,0 +1,129 @@
+//! A member's operations on files, which run one at a time.
+
+use super::Member;
+use kevy_log::{DiskOperation, DiskResult, DiskTask, Journal, SmallFile, SmallFileEvent};
+use kevy_proto::domain::{Ballot, MAX_STATE_BYTES, State};
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
+use kevy_proto::time::Instant;
+
+#[derive(Debug)]
+pub(super) struct Files {
+    state_file: SmallFile,
+    /// What that file holds or is to hold next, and what is being written to it.
+    wanted: Option<State>,
+    writing: Option<State>,
+    under_way: Option<Operation>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Operation {
+    Identity,
+    State,
+    Storage,
+    Backlog,
+}
+
+impl Files {
+    pub(super) fn new() -> Self {
+        let mut state_file = SmallFile::default();
+        state_file.read(SCOPE_MEMORY_FILE, MAX_STATE_BYTES);
+        Self {
+            state_file,
+            wanted: None,
+            writing: None,
+            under_way: None,
+        }
+    }
+}
+
+impl Member {
+    /// Stores the state if it has changed.
+    pub(super) fn save(&mut self) {
+        let cx = &self.cx;
+        let ballots = self.scopes.iter().map(|scope| {
+            let domain = cx.domain(scope.index);
+            // A new term tells the others that this member's position is final.
+            let is_sealed = domain.is_term_durable() || !scope.is_closing(cx);
+            let ballot = domain.unsaved().filter(|_| is_sealed).or(domain.durable());
+            ballot
+                .cloned()
+                .unwrap_or_else(|| Ballot::lost(cx.stem(scope.index)))
+        });
+        let wanted_back = self
+            .scopes
+            .iter()
+            .filter(|scope| scope.intent.wants_back)
+            .map(|scope| cx.stem(scope.index).clone());
+        let state = State {
+            node: cx.own(),
+            ballots: ballots.collect(),
+            wanted_back: wanted_back.collect(),
+            saved: cx.storage.saved().to_vec(),
+        };
+        // A file that arrived with another member's directory stays valid for that member until this one has something to store.
+        let has_ballots = state.ballots.iter().any(|ballot| !ballot.is_lost());
+        // One version is written at a time, so that none can carry an older ballot than the one before it.
+        if has_ballots && self.files.writing.is_none() && self.files.wanted.as_ref() != Some(&state)
+        {
+            self.files
+                .state_file
+                .replace(SCOPE_MEMORY_FILE, state.encode());
+            self.files.wanted = Some(state);
+        }
+    }
+
+    /// Whether [`Member::poll_disk`] has a use for the journal.
+    pub fn wants_journal(&self) -> bool {
+        self.files.under_way.is_none() && self.cx.readers.is_due()
+    }
+
+    /// The next operation on a file. One runs at a time.
+    pub fn poll_disk(&mut self, now: Instant, journal: Option<&Journal>) -> Option<DiskOperation> {
+        let (cx, files) = (&mut self.cx, &mut self.files);
+        if files.under_way.is_some() {
+            return None;
+        }
+        let (kind, operation) =
+            if let Some(operation) = cx.identity.poll_disk(DiskTask::Scopes, now) {
+                (Operation::Identity, operation)
+            } else if let Some(operation) = files.state_file.poll(DiskTask::Scopes, now) {
+                files.writing.clone_from(&files.wanted);
+                (Operation::State, operation)
+            } else if let Some(operation) = cx.storage.poll(now) {
+                (Operation::Storage, operation)
+            } else {
+                (Operation::Backlog, cx.readers.poll(journal?)?)
+            };
+        files.under_way = Some(kind);
+        Some(operation)
+    }
+
+    /// It has ended.
+    pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
+        self.set_now(now);
+        self.cx.has_news = true;
+        match self.files.under_way.take() {
+            Some(Operation::Identity) => self.cx.identity.handle_disk(result, now),
+            Some(Operation::Storage) => self.cx.storage.handle(result, now),
+            Some(Operation::Backlog) => self.cx.handle_backlog_read(result),
+            Some(Operation::State) => match (
+                self.files.state_file.handle(result, now),
+                self.files.writing.take(),
+            ) {
+                (Some(SmallFileEvent::Read(bytes)), _) => self.recall(&bytes),
+                (Some(_), Some(state)) => {
+                    for (index, ballot) in state
+                        .ballots
+                        .into_iter()
+                        .enumerate()
+                        .filter(|(_, ballot)| !ballot.is_lost())
+                    {
+                        self.cx.group.domain_mut(index).0.handle_stored(ballot);
+                    }
+                }
+                _ => {}
+            },
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! After the last prefix was removed, the members gather all keys at one primary, and then go back to replicating its whole log.
+//!
+//! A member leaves only while one with a better copy stays, so the last one has every write.
+
+use super::Member;
+use kevy_proto::domain::RoleName;
+use kevy_proto::scope::Term;
+use kevy_proto::time::Instant;
+use kevy_scope::Exit;
+
+impl Member {
+    /// With a table of no prefixes: whether its host is to restart it without scopes now.
+    pub fn exit(&self, _now: Instant) -> Option<Exit> {
+        let ([state], cx, peers) = (&self.scopes[..], &self.cx, self.cx.peers()) else {
+            return None;
+        };
+        let (scope, domain) = (state.index, cx.domain(state.index));
+        let has_left =
+            |index: &usize| peers.stream_port(*index).is_some() && !peers.is_down(*index);
+        let has_begun = peers.others().any(|index| has_left(&index));
+        // A scope's first term needs all members. So it has not opened, and cannot while one runs without scopes.
+        if domain.durable()?.in_sync.values().all(Option::is_none) {
+            return (has_begun && domain.unsaved().is_none() && !domain.leads())
+                .then_some(Exit::Unchanged);
+        }
+        let set = domain.ballot().in_sync.only()?.as_ref()?;
+        let own = cx.copy(scope).position();
+        let counts = |index: &usize| peers.quorum().is_voter(*index) || !peers.is_down(*index);
+        let staying = peers
+            .others()
+            .filter(counts)
+            .filter(|index| !has_left(index));
+        let statuses: Vec<_> = staying
+            .map(|index| Some((index, cx.status(scope, index)?)))
+            .collect::<Option<_>>()?;
+        if statuses.is_empty() {
+            return (own >= Some(set.start) || state.intent.is_forced())
+                .then(|| Exit::Primary(Term(domain.term())));
+        }
+        let rank = |index, position| (position, peers.id(index) == set.writer, index);
+        let may_leave = statuses.into_iter().any(|(index, status)| {
+            let position = status.copies.only().and_then(|copy| copy.position);
+            // Once some have left, there may be no majority to open the scope again.
+            let is_due = if status.role == RoleName::Writer {
+                state.follower.is_streaming()
+            } else {
+                has_begun
+            };
+            is_due && position >= Some(set.start) && rank(index, position) > rank(peers.own(), own)
+        });
+        may_leave.then_some(Exit::Replica)
+    }
+}

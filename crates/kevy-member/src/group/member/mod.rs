@@ -1,0 +1,237 @@
+//! The machine: it passes what happens to its parts.
+
+mod connections;
+mod elections;
+mod files;
+mod leaving;
+mod operator;
+mod report;
+mod start;
+
+use super::context::Context;
+use super::heartbeats::Heartbeats;
+use super::scope::{Changes, Scope};
+use super::{Host, Recovered};
+use crate::keys::Keys;
+use crate::{Action, Durability, KeepAlives, Policy};
+use files::Files;
+use kevy_proto::election::{Discovery, NodeId};
+use kevy_proto::time::{Instant, Now};
+use kevy_scope::{MoveReport, ScopeIndex, View};
+use start::Survey;
+use std::sync::Arc;
+
+/// How often a turn goes round while its parts have news for each other. The rest waits for the next turn.
+const PASSES_PER_TURN: usize = 8;
+
+/// One member of a group with scopes.
+#[derive(Debug)]
+pub struct Member {
+    cx: Context,
+    phase: Phase,
+    /// In the order of the table.
+    scopes: Vec<Scope>,
+    heartbeats: Heartbeats,
+    discovery: Discovery,
+    /// If the host has them; and how many of their changes were taken.
+    keep_alives: Option<(Arc<KeepAlives>, u64)>,
+    files: Files,
+    /// The last that was published.
+    view: Option<View>,
+    /// When the elections are due even without news.
+    elections_at: Instant,
+    last_move: Option<MoveReport>,
+    /// No scope is handed back by itself before this time.
+    handback_from: Instant,
+    /// For each scope, the last term in which a manual hand-back was suggested.
+    suggested: Vec<u64>,
+    /// The other member whose directory this one was started on, until it has caught up.
+    directory_of: Option<NodeId>,
+    was_sick: bool,
+    /// It sends no heartbeats, so that members with healthy disks take over.
+    is_yielding: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// `scopes.meta` is being read.
+    Reading(Recovered),
+    Surveying(Survey),
+    /// The log says what the keys are, durably behind this flush. An old `scopes.meta` must stay until then.
+    Flushing(u64),
+    Running,
+}
+
+impl Member {
+    /// See [`Action::Barrier`].
+    pub fn handle_barrier(&mut self, number: u64) {
+        self.cx.barriers.handle_done(number);
+    }
+
+    /// See [`Action::Flush`].
+    pub fn handle_flushed(&mut self, kind: Durability, number: u64) {
+        self.cx.flushes.handle_done(kind, number);
+    }
+
+    /// See [`Refusal::FirstWrite`](crate::Refusal::FirstWrite).
+    pub fn handle_first_write(&mut self, scope: ScopeIndex, now: Instant) {
+        self.set_now(now);
+        self.scopes[scope.index()].note_first_write(&self.cx);
+    }
+
+    /// Takes a reading of the clock, and what keep-alives have promised until then.
+    fn set_now(&mut self, now: Instant) {
+        self.cx.now = self.cx.now.max(now);
+        for (member, contact) in self
+            .keep_alives
+            .iter_mut()
+            .flat_map(|(shared, seen)| shared.poll_contacts(seen))
+        {
+            self.cx.group.handle_contact(member, &contact);
+            self.cx
+                .links
+                .excuse_silence(contact.heard_at().unwrap_or_default());
+            self.cx.has_news = true;
+        }
+    }
+
+    fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running)
+    }
+
+    /// Does everything that is due and needs no keys.
+    pub fn drive(&mut self, policy: Policy, now: Instant) {
+        self.cx.policy = policy;
+        self.set_now(now);
+        self.drive_start();
+        if self.is_running() {
+            self.cx.has_news |= self.elections_at <= now;
+            self.drive_scopes();
+        }
+        let cx = &mut self.cx;
+        cx.links.drive(&cx.timing(), now);
+        // These go out behind the views of this turn.
+        cx.actions
+            .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
+        cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
+    }
+
+    fn drive_scopes(&mut self) {
+        let mut had_news = false;
+        for _ in 0..PASSES_PER_TURN {
+            if std::mem::take(&mut self.cx.has_news) {
+                had_news = true;
+                self.drive_elections();
+            }
+            for index in 0..self.scopes.len() {
+                self.scopes[index].drive(&mut self.cx);
+                self.drive_handover(index);
+            }
+            if !self.cx.has_news {
+                break;
+            }
+        }
+        if had_news {
+            self.announce();
+        }
+    }
+
+    /// What is to be done next.
+    pub fn poll_action(&mut self) -> Option<Action> {
+        self.cx
+            .actions
+            .pop_front()
+            .or_else(|| self.cx.links.poll_action())
+    }
+
+    /// When [`Member::drive`] is due at the latest, whatever [`Member::has_work`] says.
+    pub fn deadline(&self) -> Instant {
+        if self.cx.links.has_actions() || (self.cx.has_news && self.is_running()) {
+            return self.cx.now;
+        }
+        let sends = self
+            .scopes
+            .iter()
+            .filter_map(|scope| scope.source()?.deadline());
+        let timeouts = self
+            .scopes
+            .iter()
+            .filter_map(|scope| scope.handover.as_ref()?.deadline);
+        sends.chain(timeouts).fold(self.elections_at, Instant::min)
+    }
+
+    /// Whether [`Member::work`] would do something. While the log cannot take writes, pass false for `may_write`.
+    pub fn has_work(&self, may_write: bool) -> bool {
+        matches!(self.phase, Phase::Surveying(_))
+            || (self.is_running()
+                && self
+                    .scopes
+                    .iter()
+                    .any(|scope| scope.has_work(&self.cx, may_write)))
+    }
+
+    /// Takes one step of everything that needs the keys.
+    pub fn work(&mut self, host: &mut dyn Host, may_write: bool, now: Now) {
+        if self.is_running() {
+            if self
+                .scopes
+                .iter()
+                .any(|scope| scope.due_changes(&self.cx).is_some())
+            {
+                self.change_foreign_keys(host, now);
+            }
+            self.scopes
+                .iter_mut()
+                .for_each(|scope| scope.work(&mut self.cx, host, may_write, now));
+        } else {
+            self.survey(host);
+        }
+        host.commit();
+    }
+
+    /// Starts or stops the expiry and eviction of scopes.
+    fn change_foreign_keys(&mut self, host: &mut dyn Host, now: Now) {
+        let cx = &mut self.cx;
+        for scope in &mut self.scopes {
+            if let Some((changes, term)) = scope.due_changes(cx).zip(scope.term.as_mut()) {
+                (term.changes, cx.has_news) = (changes, true);
+                if changes == Changes::Draining {
+                    Keys {
+                        stores: host,
+                        table: cx.router.table(),
+                        scope: scope.index,
+                        now,
+                    }
+                    .cancel_stagings();
+                }
+            }
+        }
+        let changes = |scope: ScopeIndex| {
+            self.scopes[scope.index()]
+                .term
+                .as_ref()
+                .map(|term| term.changes)
+        };
+        host.set_foreign_keys(&cx.router.foreign_keys(|scope| {
+            matches!(
+                changes(scope),
+                Some(Changes::Allowed | Changes::Quiescing(_))
+            )
+        }));
+        host.commit();
+    }
+
+    /// Checks the invariants.
+    ///
+    /// # Panics
+    /// If one is broken.
+    pub fn check(&self) {
+        for scope in self.scopes.iter().filter(|scope| scope.term.is_some()) {
+            assert!(scope.follower.is_idle(), "a scope is written or followed");
+            assert!(
+                self.cx.copy(scope.index).position().is_some(),
+                "a writer has a whole copy"
+            );
+        }
+    }
+}

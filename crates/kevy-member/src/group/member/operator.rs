@@ -1,0 +1,354 @@
+//! Moves, failovers, shutdowns and `SCOPE TAKEOVER`.
+
+use super::Member;
+use crate::group::handover::Handover;
+use crate::group::placement::{returned_writer, writer};
+use crate::group::table::stem_of;
+use kevy_proto::domain::{Contents, Copy, History, Position, Regions, RoleName, Stem};
+use kevy_proto::election::NodeId;
+use kevy_proto::replication::Epoch;
+use kevy_proto::scope::Term;
+use kevy_proto::time::Instant;
+use kevy_scope::moving::{MoveFault, Outcome};
+use kevy_scope::{MoveRefusal, ScopeIndex, TakeoverRefusal, UNSCOPED};
+use std::time::Duration;
+
+impl Member {
+    /// `MOVE-SCOPE <prefix> <from> <to>`. [`Action::MoveEnded`](crate::Action::MoveEnded) follows.
+    ///
+    /// # Errors
+    /// The reply, if the move is not begun.
+    pub fn begin_move(
+        &mut self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+        now: Instant,
+    ) -> Result<(), String> {
+        self.set_now(now);
+        self.start_move(prefix, from, to)
+            .map(|handover| handover.is_requested = true)
+    }
+
+    /// `FAILOVER`: as [`Member::begin_move`] for the keys under no scope, but given up after `timeout`.
+    ///
+    /// # Errors
+    /// The reply, if the move is not begun.
+    pub fn begin_failover(
+        &mut self,
+        to: &NodeId,
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<(), String> {
+        self.set_now(now);
+        let handover = self.start_move(UNSCOPED.as_bytes(), &self.cx.own(), to)?;
+        (handover.is_requested, handover.deadline) = (true, Some(now + timeout));
+        Ok(())
+    }
+
+    /// Asks the primary to hand over. False if there is none, or it is being asked already.
+    pub fn request_failover(&mut self, now: Instant) -> bool {
+        self.serving_primary(now)
+            .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
+    }
+
+    /// Another member has asked that, and has answered its client.
+    pub(super) fn take_failover_request(&mut self, term: u64) {
+        let own = self.cx.own();
+        if self.serving_primary(self.cx.now) == Some((own, Term(term)))
+            && let Some(to) = self.standby(self.unscoped().index)
+        {
+            _ = self.start_move(UNSCOPED.as_bytes(), &own, &to);
+        }
+    }
+
+    /// The move from this member that is under way.
+    pub(super) fn moving(&self) -> Option<&Handover> {
+        self.scopes
+            .iter()
+            .filter_map(|scope| scope.handover.as_ref())
+            .find(|handover| handover.to().is_permanent)
+    }
+
+    fn start_move(
+        &mut self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+    ) -> Result<&mut Handover, String> {
+        let (scope, target) = self
+            .check_move(prefix, from, to)
+            .map_err(|refusal| refusal.to_string())?;
+        if self.cx.peers().is_sick(target) {
+            return Err(format!(
+                "ERR the disk of '{to}' is full, failing or hung, or a command there is stuck"
+            ));
+        } else if self.cx.is_unscoped(scope) && self.is_server(to) == Some(false) {
+            return Err(format!(
+                "ERR '{to}' is an embedded store, and cannot be the primary"
+            ));
+        } else if self.cx.is_unscoped(scope) && !self.cx.is_candidate(scope, target) {
+            return Err(format!("ERR '{to}' is starting or stopping; retry later"));
+        }
+        let state = &mut self.scopes[scope.index()];
+        let term = state.term.as_mut().expect("a writer has a term");
+        Ok(state
+            .handover
+            .insert(Handover::begin(&mut self.cx, scope, term, target, true)))
+    }
+
+    fn check_move(
+        &self,
+        prefix: &[u8],
+        from: &NodeId,
+        to: &NodeId,
+    ) -> Result<(ScopeIndex, usize), MoveRefusal> {
+        let (cx, table) = (&self.cx, self.cx.router.table());
+        let scope = table
+            .find(prefix)
+            .ok_or_else(|| match table.overlapping(prefix) {
+                Some(other) => {
+                    MoveRefusal::Overlaps(prefix.to_vec(), other, cx.prefix(other).into())
+                }
+                None => MoveRefusal::UnknownScope(prefix.to_vec()),
+            })?;
+        let index_of = |id| cx.peers().index_of(id).ok_or(MoveRefusal::UnknownNode(*id));
+        let (source, target, state) = (index_of(from)?, index_of(to)?, &self.scopes[scope.index()]);
+        let refusals = [
+            (source == target, MoveRefusal::SameNode),
+            (source != cx.peers().own(), MoveRefusal::NotHere(*from)),
+            (
+                self.moving().is_some() || state.handover.is_some(),
+                MoveRefusal::Busy,
+            ),
+            (
+                state.holder(cx) != cx.own(),
+                MoveRefusal::NotWriter(state.holder(cx)),
+            ),
+            (
+                state.is_standing_in(cx) && state.term.is_none(),
+                MoveRefusal::Unwritten,
+            ),
+            (
+                !cx.domain(scope).may_acknowledge(cx.now),
+                MoveRefusal::Fenced,
+            ),
+            (cx.peers().is_down(target), MoveRefusal::TargetDown(*to)),
+        ];
+        refusals
+            .into_iter()
+            .find(|(applies, _)| *applies)
+            .map_or(Ok((scope, target)), |(_, refusal)| Err(refusal))
+    }
+
+    /// `MOVE-SCOPE <prefix> ABORT`. Returns whether there was a move that could still be called off.
+    pub fn abort_move(&mut self, prefix: &[u8], now: Instant) -> bool {
+        self.set_now(now);
+        self.cx
+            .router
+            .table()
+            .find(prefix)
+            .is_some_and(|scope| self.abort_handover(scope.index(), true))
+    }
+
+    fn abort_handover(&mut self, index: usize, is_permanent: bool) -> bool {
+        let handover = self.scopes[index].handover.as_ref();
+        let is_abortable = handover.is_some_and(|handover| {
+            handover.to().is_permanent == is_permanent && !handover.has_resigned()
+        });
+        if is_abortable {
+            self.end_handover(index, Outcome::Aborted(MoveFault::Called));
+        }
+        is_abortable
+    }
+
+    pub(super) fn drive_handover(&mut self, index: usize) {
+        let scope = &mut self.scopes[index];
+        if let Some(outcome) = scope
+            .handover
+            .as_mut()
+            .and_then(|handover| handover.drive(&mut self.cx, scope.term.as_mut()))
+        {
+            self.end_handover(index, outcome);
+        }
+    }
+
+    fn end_handover(&mut self, index: usize, outcome: Outcome) {
+        if outcome != Outcome::Committed {
+            self.handback_from = self.cx.now + self.cx.timing().claim_retry;
+        }
+        let report = self.scopes[index]
+            .handover
+            .take()
+            .and_then(|handover| handover.end(&mut self.cx, outcome));
+        self.last_move = report.or(self.last_move.take());
+    }
+
+    /// Moves a scope to its configured writer, or suggests that.
+    pub(super) fn hand_back(&mut self) {
+        for index in 0..self.scopes.len() {
+            let (cx, scope) = (&self.cx, self.scopes[index].index);
+            let set = cx
+                .domain(scope)
+                .in_sync()
+                .filter(|_| cx.domain(scope).role() == RoleName::Writer && !cx.is_leaving);
+            match set.and_then(|set| returned_writer(cx, scope, set)) {
+                // A move that cannot begin is tried again in the next turn.
+                Some((to, true)) if self.handback_from <= cx.now => {
+                    _ = self.start_move(cx.row(scope).prefix.clone().as_bytes(), &cx.own(), &to)
+                }
+                Some((_, false)) if self.suggested[index] != cx.domain(scope).term() => {
+                    self.suggested[index] = cx.domain(scope).term();
+                    tracing::warn!(
+                        "The writer of scope '{}' is back, and this fallback has accepted writes. Return the scope with MOVE-SCOPE, or set handback = \"auto\"",
+                        cx.prefix(scope)
+                    );
+                }
+                Some(_) | None => {}
+            }
+        }
+    }
+
+    /// Before a shutdown: hands each scope to a standby. The host has paused writes. Returns whether any hand-over has begun.
+    pub fn resign(&mut self, now: Instant) -> bool {
+        self.set_now(now);
+        let (cx, mut has_begun) = (&mut self.cx, false);
+        (cx.is_leaving, cx.has_news) = (true, true);
+        for scope in self
+            .scopes
+            .iter_mut()
+            .filter(|scope| scope.handover.is_none())
+        {
+            if let Some(term) = scope
+                .term
+                .as_mut()
+                .filter(|_| cx.domain(scope.index).may_acknowledge(now))
+                && let Some(standby) = term.source.standby(cx)
+            {
+                (scope.handover, has_begun) = (
+                    Some(Handover::begin(cx, scope.index, term, standby, false)),
+                    true,
+                );
+            }
+        }
+        has_begun
+    }
+
+    /// Whether a shutdown should wait: for a hand-over, for a change of an in-sync set, or for a standby that has just started.
+    pub fn awaits_successor(&self) -> bool {
+        let cx = &self.cx;
+        self.scopes.iter().any(|scope| {
+            let (row, domain) = (cx.row(scope.index), cx.domain(scope.index));
+            let has_candidate = (row.fallback.is_some() || row.writer != cx.own())
+                && cx.peers().others().next().is_some();
+            scope.handover.is_some() || (domain.leads() && (has_candidate || !domain.may_propose()))
+        })
+    }
+
+    /// The shutdown is off.
+    pub fn withdraw_resignations(&mut self, now: Instant) {
+        self.set_now(now);
+        (self.cx.is_leaving, self.cx.has_news) = (false, true);
+        (0..self.scopes.len()).for_each(|index| _ = self.abort_handover(index, false));
+    }
+
+    /// The scope of this prefix, or the one around it if the prefix was removed.
+    fn find_region(&self, prefix: &[u8]) -> Result<(ScopeIndex, Stem), String> {
+        let stem = std::str::from_utf8(prefix)
+            .ok()
+            .filter(|text| !text.is_empty())
+            .map(stem_of);
+        let found =
+            stem.and_then(|stem| Some((self.cx.router.table().lookup(stem.as_bytes())?, stem)));
+        found
+            .filter(|(scope, stem)| self.cx.domain(*scope).regions().contains(stem))
+            .ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())
+    }
+
+    /// Whether the keys that `SCOPE TAKEOVER <prefix>` would declare complete may be no state that the scope ever had.
+    pub fn has_mixed_copy(&self, prefix: &[u8]) -> bool {
+        self.find_region(prefix).is_ok_and(|(scope, stem)| {
+            matches!(
+                self.cx.copy(scope).contents().get(&stem),
+                Contents::Partial | Contents::Unknown
+            )
+        })
+    }
+
+    /// `SCOPE TAKEOVER <prefix>`.
+    ///
+    /// # Errors
+    /// The reply, if it is refused.
+    pub fn force_takeover(&mut self, prefix: &[u8], now: Instant) -> Result<(), String> {
+        self.set_now(now);
+        let (scope, stem) = self.find_region(prefix)?;
+        self.check_takeover(scope, &stem)?;
+        let cx = &mut self.cx;
+        let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
+        if cx.copy(scope).contents().get(&stem) == &Contents::Partial {
+            // The least position lets a winner fetch these keys.
+            let position = Position {
+                branch: cx.rng.next_u64() | 1,
+                ..Position::default()
+            };
+            cx.set_contents(
+                scope,
+                &region,
+                &Contents::Whole(History::new(position, Vec::new())),
+            );
+        }
+        self.scopes[scope.index()]
+            .intent
+            .forced
+            .get_or_insert_with(|| region.clone())
+            .set(&region, &true);
+        cx.has_news = true;
+        tracing::warn!(
+            "An operator has declared this member's keys of '{}' complete",
+            prefix.escape_ascii()
+        );
+        Ok(())
+    }
+
+    fn check_takeover(&self, scope: ScopeIndex, stem: &Stem) -> Result<(), String> {
+        let (cx, domain, peers) = (&self.cx, self.cx.domain(scope), self.cx.peers());
+        // A member without scopes that has no copy has left them, or lost its disk.
+        let differs = |index: &usize| {
+            domain
+                .differing_status_of(peers, *index)
+                .is_some_and(|status| peers.stream_port(*index).is_none() || status.ballot.term > 0)
+        };
+        if let Some(id) = peers.others().find(differs).map(|index| peers.id(index)) {
+            return Err(format!(
+                "ERR '{id}' is up with another [cluster] scopes setting, and may have newer keys; restart it with this one"
+            ));
+        }
+        let rank = |copy: &Copy| (copy.position, copy.has_unknown_keys);
+        let ranks = peers
+            .others()
+            .filter_map(|index| Some((rank(cx.status(scope, index)?.copies.get(stem)), index)));
+        let is_current = domain.obstacle_of(peers, stem).is_none();
+        let next = ranks
+            .clone()
+            .filter(|(_, index)| {
+                is_current && (cx.is_candidate(scope, *index) || stem != cx.stem(scope))
+            })
+            .max();
+        let better = ranks
+            .max()
+            .filter(|(theirs, _)| *theirs > rank(domain.local().copies.get(stem)));
+        let refusal = match (writer(cx, scope).or(next.map(|(_, index)| index)), better) {
+            _ if !self.is_running() || domain.role() == RoleName::Recovering => {
+                TakeoverRefusal::Blank
+            }
+            (Some(index), _) if index == peers.own() => TakeoverRefusal::AlreadyWriter,
+            (Some(index), _) => TakeoverRefusal::NotNeeded(peers.id(index)),
+            (None, Some((_, index))) => TakeoverRefusal::BetterCopy(peers.id(index)),
+            (None, None) if self.scopes[scope.index()].follower.is_loading() => {
+                return Err("ERR a full sync of the scope is under way here; retry later".into());
+            }
+            (None, None) => return Ok(()),
+        };
+        Err(refusal.to_string())
+    }
+}

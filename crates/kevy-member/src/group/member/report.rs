@@ -1,0 +1,412 @@
+//! What the host and its clients are told about scopes: `SCOPE LIST`, `MOVE-SCOPE STATUS`, `INFO`, readiness.
+
+use super::Member;
+use super::elections::shown;
+use crate::group::placement::{is_invited, is_standby, writer};
+use crate::group::scope::Scope;
+use kevy_elect::group::Obstacle;
+use kevy_proto::domain::{RoleName, SavedKeys};
+use kevy_proto::election::{Discovery, NodeId};
+use kevy_proto::group::GroupId;
+use kevy_proto::scope::{Term, decode_ingest};
+use kevy_proto::time::Instant;
+use kevy_scope::moving::{MovePhase, Outcome, TargetRefusal};
+use kevy_scope::{MoveRefusal, Posture, ScopeIndex};
+use std::collections::BTreeSet;
+
+/// Names and values.
+type Lines = Vec<(String, String)>;
+
+impl Member {
+    pub(super) fn unscoped(&self) -> &Scope {
+        self.scopes
+            .last()
+            .expect("the keys under no scope come last")
+    }
+
+    fn named(&self) -> impl Iterator<Item = &Scope> {
+        self.scopes[..self.scopes.len() - 1].iter()
+    }
+
+    fn posture(&self, scope: &Scope) -> Posture {
+        self.view
+            .as_ref()
+            .map_or(Posture::Fenced, |view| view.posture(scope.index))
+    }
+
+    /// See [`Identity::needs_restart`](crate::Identity::needs_restart).
+    pub fn needs_restart(&self) -> bool {
+        self.cx.identity.needs_restart()
+    }
+
+    /// The id of its group, once it is known.
+    pub fn group_id(&self) -> Option<GroupId> {
+        self.cx.identity.group()
+    }
+
+    /// Whether a member of the table has been removed from the group.
+    pub fn is_removed(&self, id: &NodeId) -> bool {
+        self.cx.identity.members().is_removed(id)
+    }
+
+    /// What the others have announced.
+    pub fn discovery(&self) -> &Discovery {
+        &self.discovery
+    }
+
+    /// The members that are up with other prefixes in `scopes`, or with none.
+    pub fn differing_members(&self, _now: Instant) -> impl Iterator<Item = NodeId> {
+        let peers = self.cx.peers();
+        let differs = |index: &usize| {
+            self.cx
+                .group
+                .domains()
+                .iter()
+                .any(|domain| domain.differing_status_of(peers, *index).is_some())
+        };
+        peers.others().filter(differs).map(|index| peers.id(index))
+    }
+
+    /// The member that writes the keys under no scope, with its term, while it is up and accepts writes.
+    pub fn serving_primary(&self, now: Instant) -> Option<(NodeId, Term)> {
+        let (cx, scope) = (&self.cx, self.unscoped().index);
+        let index = writer(cx, scope)
+            .filter(|index| *index != cx.peers().own() || cx.domain(scope).may_acknowledge(now))?;
+        Some((cx.peers().id(index), Term(cx.domain(scope).term())))
+    }
+
+    /// How far this member is with moving the keys under no scope away.
+    pub fn failover_phase(&self) -> Option<MovePhase> {
+        Some(self.unscoped().handover.as_ref()?.status(self.cx.now).phase)
+    }
+
+    /// Whether another member is a server and not an embedded store; none unless it is heard.
+    pub fn is_server(&self, id: &NodeId) -> Option<bool> {
+        self.cx.status_by_id(self.unscoped().index, id)?;
+        // Only servers have keep-alives.
+        Some(
+            self.discovery.heard()[self.cx.peers().index_of(id)?]
+                .as_ref()?
+                .keep_alive
+                .is_some(),
+        )
+    }
+
+    /// A follower that could take a scope of this member over now.
+    pub fn standby(&self, scope: ScopeIndex) -> Option<NodeId> {
+        self.scopes[scope.index()]
+            .source()?
+            .standby(&self.cx)
+            .map(|index| self.cx.peers().id(index))
+    }
+
+    /// Whether a connected follower lacks writes of this member: a shutdown should wait for it.
+    pub fn is_follower_behind(&self) -> bool {
+        let is_behind = |scope: &Scope| {
+            scope
+                .source()
+                .is_some_and(|source| source.lag(&self.cx) > 0)
+        };
+        self.scopes.iter().any(is_behind)
+            || !self.cx.feeds.is_consumed(&self.cx.feeds.ends(|_| true))
+    }
+
+    /// Whether another member may be stopped now: this one has caught up with every writer, and could take its scopes over.
+    pub fn is_ready(&self) -> bool {
+        let cx = &self.cx;
+        self.is_running()
+            && self.scopes.iter().all(|scope| {
+                let domain = cx.domain(scope.index);
+                let has_caught_up = match self.copy_state(scope) {
+                    None | Some("standby") => true,
+                    Some("complete") => {
+                        domain.local().wishes.priority.is_none() && scope.follower.is_streaming()
+                    }
+                    Some(_) => false,
+                };
+                // Without a writer there is nothing to catch up with, and a restart of another member may be what is needed.
+                !scope.follower.is_loading() && (has_caught_up || writer(cx, scope.index).is_none())
+            })
+    }
+
+    /// `SCOPE LIST`: for each configured scope its prefix, and what there is to know of it.
+    pub fn list(&self, _now: Instant) -> Lines {
+        self.named()
+            .map(|scope| (self.cx.prefix(scope.index).to_owned(), self.describe(scope)))
+            .collect()
+    }
+
+    fn describe(&self, scope: &Scope) -> String {
+        let (cx, row) = (&self.cx, self.cx.row(scope.index));
+        let (owner, state) = match self.posture(scope) {
+            Posture::Open => (cx.own(), "open".into()),
+            Posture::FirstWrite => (cx.own(), "taken over".into()),
+            Posture::Elsewhere(node) => {
+                (node, format!("elsewhere at={}", cx.router.address(&node)))
+            }
+            Posture::Moving(node) => (node, "moving".into()),
+            Posture::Fenced
+                if self
+                    .view
+                    .as_ref()
+                    .is_some_and(|view| view.is_vacant(scope.index)) =>
+            {
+                (cx.own(), "vacant".into())
+            }
+            Posture::Fenced => (cx.own(), "fenced".into()),
+        };
+        let mut words = vec![format!(
+            "owner={owner} state={state} term={} writer={}",
+            shown(cx.domain(scope.index).term()),
+            row.writer
+        )];
+        words.extend(row.fallback.map(|fallback| format!("fallback={fallback}")));
+        if ![Some(row.writer), row.fallback].contains(&Some(scope.holder(cx))) {
+            words.push(
+                "warning=[cluster] scopes names another writer: bring it up to date on all members"
+                    .into(),
+            );
+        }
+        words.extend(self.copy_state(scope).map(|state| format!("copy={state}")));
+        words.join(" ")
+    }
+
+    /// What this member has of a scope that it follows.
+    fn copy_state(&self, scope: &Scope) -> Option<&'static str> {
+        let (cx, copy, domain) = (
+            &self.cx,
+            self.cx.copy(scope.index),
+            self.cx.domain(scope.index),
+        );
+        if scope.holder(cx) == cx.own() || !domain.local().wishes.follows {
+            return None;
+        }
+        // A rolling restart waits for this. What the member has stored before its restart may be out of date.
+        let has_caught_up = domain.caught_up_at().is_some() && domain.unsaved().is_none();
+        Some(match copy.position() {
+            _ if scope.follower.is_loading() => "loading",
+            None if copy.is_empty() => "none",
+            None => "loading",
+            Some(_) if scope.is_outdated(cx) => "outdated",
+            Some(_)
+                if has_caught_up
+                    && is_standby(cx, scope.index)
+                    && domain.local().wishes.priority.is_some() =>
+            {
+                "standby"
+            }
+            Some(_) => "complete",
+        })
+    }
+
+    /// `MOVE-SCOPE <prefix> STATUS`.
+    ///
+    /// # Errors
+    /// The reply, if there is no such scope.
+    pub fn move_status(&self, prefix: &[u8]) -> Result<Lines, String> {
+        let scope = self
+            .cx
+            .router
+            .table()
+            .find(prefix)
+            .ok_or_else(|| MoveRefusal::UnknownScope(prefix.to_vec()).to_string())?;
+        let running = self
+            .moving()
+            .map(|moving| moving.status(self.cx.now))
+            .filter(|status| status.scope == scope);
+        let last = self
+            .last_move
+            .as_ref()
+            .filter(|report| report.scope == scope);
+        let is_receiving = is_invited(&self.cx, scope) && !self.cx.domain(scope).leads();
+        let (state, report) = match (&running, last.map(|report| &report.outcome)) {
+            (Some(status), _) => (status.phase.to_string(), Some(status)),
+            _ if is_receiving => ("receiving".into(), None),
+            (None, Some(Outcome::Committed)) => ("moved".into(), last),
+            (None, Some(Outcome::Aborted(fault))) => (format!("aborted: {fault}"), last),
+            (None, None) => ("none".into(), None),
+        };
+        let received = is_receiving.then(|| {
+            self.scopes[scope.index()]
+                .follower
+                .loaded()
+                .unwrap_or_default()
+        });
+        let copied = report
+            .map(|report| (report.items, report.bytes))
+            .or(received);
+        let lines = [
+            ("state", Some(state)),
+            ("to", report.map(|report| report.to.to_string())),
+            ("keys", copied.map(|(keys, _)| keys.to_string())),
+            ("bytes", copied.map(|(_, bytes)| bytes.to_string())),
+            (
+                "quiesced_ms",
+                report.map(|report| report.quiesced.as_millis().to_string()),
+            ),
+        ];
+        Ok(lines
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+            .collect())
+    }
+
+    /// The reply to `MOVE-SCOPE-INGEST <prefix> <frame>`. Only a member of release 0.1.0 sends it, and its keys may be those of a
+    /// fallback that took over empty, so they must not replace any.
+    pub fn refuse_ingest(&self, prefix: &[u8], frame: &[u8]) -> String {
+        match (self.cx.router.table().find(prefix), decode_ingest(frame)) {
+            (None, _) => TargetRefusal::UnknownScope(prefix.to_vec()).to_string(),
+            (_, Err(fault)) => TargetRefusal::Frame(fault).to_string(),
+            (_, Ok(_)) => {
+                "ERR this server takes moves on its election port only; upgrade the source".into()
+            }
+        }
+    }
+
+    /// The fields of `INFO replication`.
+    pub fn info(&self, now: Instant) -> Vec<(&'static str, String)> {
+        let (cx, peers) = (&self.cx, self.cx.peers());
+        let followers = self.scopes.iter().flat_map(|scope| {
+            let followers = scope
+                .source()
+                .into_iter()
+                .flat_map(|source| source.followers(cx));
+            followers.map(|(index, state)| {
+                format!("{}={}@{state}", cx.prefix(scope.index), peers.id(index))
+            })
+        });
+        let saved = || self.scopes.iter().flat_map(|scope| scope.follower.saved());
+        let lags = self
+            .scopes
+            .iter()
+            .filter_map(|scope| Some(scope.source()?.lag(cx)));
+        let is_starting = !self.is_running()
+            || cx
+                .group
+                .domains()
+                .iter()
+                .any(|domain| domain.role() == RoleName::Recovering);
+        let mut fields = vec![
+            ("scopes", self.named().count().to_string()),
+            (
+                "scopes_open",
+                self.named()
+                    .filter(|scope| self.posture(scope) == Posture::Open)
+                    .count()
+                    .to_string(),
+            ),
+            (
+                "scopes_followed",
+                self.named()
+                    .filter(|scope| scope.follower.is_connected())
+                    .count()
+                    .to_string(),
+            ),
+            (
+                "scopes_primary",
+                joined(Some(self.unscoped().holder(cx)).filter(|id| peers.index_of(id).is_some())),
+            ),
+            (
+                "scopes_primary_copy",
+                joined(self.copy_state(self.unscoped())),
+            ),
+            ("scopes_starting", u8::from(is_starting).to_string()),
+            (
+                "scopes_down",
+                joined(
+                    peers
+                        .others()
+                        .filter(|index| peers.is_down(*index))
+                        .map(|index| peers.id(index)),
+                ),
+            ),
+            ("scopes_directory_of", joined(self.directory_of)),
+            ("scope_followers", followers.collect::<Vec<_>>().join(",")),
+            ("scope_follower_lag", lags.sum::<u64>().to_string()),
+            (
+                "scope_unreplicated_keys",
+                saved().map(|saved| saved.keys).sum::<u64>().to_string(),
+            ),
+            (
+                "scope_unreplicated_files",
+                joined(saved().map(SavedKeys::file)),
+            ),
+        ];
+        fields.extend(self.info_of_edits(now));
+        fields.extend(self.info_of_moves());
+        fields.extend(cx.identity.info(now));
+        fields
+    }
+
+    /// What keeps scopes closed after an edit of the table, or in a new group.
+    fn info_of_edits(&self, now: Instant) -> [(&'static str, String); 3] {
+        let (cx, mut missing, mut awaited) = (&self.cx, Vec::new(), Vec::new());
+        for scope in self
+            .scopes
+            .iter()
+            .map(|scope| scope.index)
+            .filter(|scope| writer(cx, *scope).is_none())
+        {
+            let domain = cx.domain(scope);
+            if domain.local().wishes.priority.is_some() && domain.role() != RoleName::Recovering {
+                missing.extend(domain.ballot().in_sync.stems().skip(1).filter(|stem| {
+                    domain.leads() || domain.obstacle_of(cx.peers(), stem).is_some()
+                }));
+                if let Some(Obstacle::AwaitsMembers(members)) = domain.obstacle(cx.peers()) {
+                    awaited.extend(members);
+                }
+            }
+        }
+        [
+            (
+                "scopes_differing_members",
+                joined(self.differing_members(now)),
+            ),
+            ("scopes_missing_prefixes", joined(missing)),
+            ("scopes_awaited_members", joined(awaited)),
+        ]
+    }
+
+    fn info_of_moves(&self) -> Vec<(&'static str, String)> {
+        let (cx, mut fields) = (&self.cx, Vec::new());
+        if let Some(status) = self.moving().map(|moving| moving.status(cx.now)) {
+            fields.extend([
+                ("scope_move_prefix", cx.prefix(status.scope).into()),
+                ("scope_move_state", status.phase.to_string()),
+                ("scope_move_to", status.to.to_string()),
+                ("scope_move_keys", status.items.to_string()),
+                ("scope_move_bytes", status.bytes.to_string()),
+                (
+                    "scope_move_quiesced_ms",
+                    status.quiesced.as_millis().to_string(),
+                ),
+            ]);
+        }
+        if let Some(report) = &self.last_move {
+            fields.extend([
+                ("scope_last_move_prefix", cx.prefix(report.scope).into()),
+                (
+                    "scope_last_move",
+                    if report.outcome == Outcome::Committed {
+                        "moved"
+                    } else {
+                        "aborted"
+                    }
+                    .into(),
+                ),
+                ("scope_last_move_keys", report.items.to_string()),
+                (
+                    "scope_last_move_quiesced_ms",
+                    report.quiesced.as_millis().to_string(),
+                ),
+            ]);
+        }
+        fields
+    }
+}
+
+/// Each once, in order, with commas between them.
+fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let texts: BTreeSet<_> = items.into_iter().map(|item| item.to_string()).collect();
+    Vec::from_iter(texts).join(",")
+}

@@ -1,0 +1,330 @@
+//! A member's start: it reads its state, and finds out what its keys are.
+
+use super::files::Files;
+use super::{Member, Phase};
+use crate::group::backlog::Readers;
+use crate::group::context::{Context, LocalCopy};
+use crate::group::follower::spool_file;
+use crate::group::heartbeats::Heartbeats;
+use crate::group::links::Links;
+use crate::group::scope::Scope;
+use crate::group::storage::Storage;
+use crate::group::table::stems;
+use crate::group::{Feeds, Host, Recovered, upgrade};
+use crate::keys::{Cursor, walk};
+use crate::rounds::{Barriers, Flushes};
+use crate::{Durability, Identity, KeepAlives, MemberConfig, Policy, Router};
+use kevy_elect::group::{Config, Group};
+use kevy_log::DiskAction;
+use kevy_proto::domain::{Ballot, Contents, Copies, Note, Regions, State};
+use kevy_proto::election::{Announcement, Discovery, Vote};
+use kevy_proto::rng::Rng;
+use kevy_proto::scope::{ScopeState, WRITERS_FILE, encode_writers};
+use kevy_proto::time::Instant;
+use kevy_scope::{Mutation, ScopeIndex};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// How many accepted connections may be unidentified, for each member, beside one for each scope.
+const SPARE_LINKS_PER_MEMBER: usize = 4;
+
+/// A walk that finds out which scopes of unknown contents have no keys at all.
+#[derive(Debug)]
+pub(super) struct Survey {
+    cursor: Cursor,
+    /// The scopes of which no key was found yet.
+    unseen: Vec<ScopeIndex>,
+}
+
+fn election_config(router: &Router, config: &MemberConfig) -> Config {
+    use kevy_elect::Mutation as Bug;
+    let bugs = [
+        (Mutation::SkipLease, Bug::SkipLease),
+        (Mutation::LeaseFromArrival, Bug::LeaseFromArrival),
+        (Mutation::ForgetDownAfter, Bug::ForgetDownAfter),
+        (Mutation::ForgetGrant, Bug::UnstoredInSyncSet),
+        (Mutation::CommitBeforeOk, Bug::OpenBeforeCatchUp),
+        (Mutation::TakeOverEmpty, Bug::OpenBeforeCatchUp),
+        (Mutation::TakeOverStale, Bug::TakeOverStale),
+        (Mutation::IgnorePrefixes, Bug::IgnoreShapes),
+        (Mutation::SkipMerge, Bug::SkipMerge),
+    ];
+    let kevy_scope::Timing {
+        beat,
+        lease,
+        down_after,
+        claim_retry,
+        ..
+    } = config.timing;
+    Config {
+        members: router
+            .membership()
+            .members()
+            .iter()
+            .map(|member| member.id)
+            .collect(),
+        own: router.membership().own_index(),
+        stems: stems(router.table()),
+        stream_port: None,
+        timing: kevy_elect::Timing {
+            heartbeat: beat,
+            down_after,
+            election_timeout: claim_retry,
+            lease,
+            catch_up: down_after * 2,
+        },
+        mutation: bugs
+            .into_iter()
+            .find(|(name, _)| *name == config.mutation)
+            .map_or(Bug::None, |(_, bug)| bug),
+    }
+}
+
+impl Member {
+    /// A member that starts. `entropy` differs at each start.
+    pub fn new(
+        (router, feeds): (Arc<Router>, Arc<Feeds>),
+        (config, policy): (MemberConfig, Policy),
+        recovered: Recovered,
+        entropy: u64,
+        now: Instant,
+    ) -> Self {
+        router.log_warnings();
+        let (table, members, mut rng) = (
+            router.table(),
+            router.membership().members().len(),
+            Rng::from_seed(entropy),
+        );
+        Self {
+            scopes: table.iter().map(|(index, _)| Scope::new(index)).collect(),
+            heartbeats: Heartbeats::new(members),
+            discovery: Discovery::new(Announcement::default(), members),
+            keep_alives: None,
+            files: Files::new(),
+            view: None,
+            elections_at: now,
+            last_move: None,
+            handback_from: now,
+            suggested: vec![0; table.len()],
+            directory_of: None,
+            was_sick: false,
+            is_yielding: false,
+            cx: Context {
+                group: Group::new(election_config(&router, &config), &[], entropy, now),
+                identity: Identity::new(
+                    router.membership().clone(),
+                    config.timing.down_after,
+                    rng.next_u64(),
+                ),
+                copies: stems(table)
+                    .iter()
+                    .map(|stem| LocalCopy::new(Regions::uniform(stem, Contents::Unknown)))
+                    .collect(),
+                links: Links::new(members * (table.len() + SPARE_LINKS_PER_MEMBER)),
+                storage: Storage::default(),
+                readers: Readers::default(),
+                barriers: Barriers::default(),
+                flushes: Flushes::default(),
+                actions: VecDeque::new(),
+                move_result: None,
+                has_backlog: recovered.has_backlog,
+                is_leaving: false,
+                has_news: true,
+                router,
+                feeds,
+                config,
+                policy,
+                rng,
+                now,
+            },
+            phase: Phase::Reading(recovered),
+        }
+    }
+
+    /// Sets what it tells the others with each heartbeat.
+    #[must_use]
+    pub fn announcing(mut self, own: Announcement) -> Self {
+        self.discovery = Discovery::new(own, self.discovery.heard().len());
+        self
+    }
+
+    /// Lets keep-alives renew its promises and leases. The host has started them, and announces their token.
+    #[must_use]
+    pub fn with_keep_alives(mut self, shared: Arc<KeepAlives>) -> Self {
+        self.keep_alives = Some((shared, 0));
+        self
+    }
+
+    /// `scopes.meta` is read. It is empty if there is none.
+    pub(super) fn recall(&mut self, file: &[u8]) {
+        let (Phase::Reading(recovered), cx) = (&mut self.phase, &mut self.cx) else {
+            return;
+        };
+        let old = ScopeState::decode(file)
+            .ok()
+            .map(|old| upgrade::convert(&old, cx.router.table(), cx.rng.next_u64() | 1));
+        // Release f2dc398 left its file behind when a group went back to elections.
+        let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
+        let logged = recovered
+            .copies
+            .take()
+            .map(|copies| copies.0.into_iter().map(|(_, contents)| contents).collect());
+        let elected = recovered
+            .elected
+            .take()
+            .map(|history| vec![Regions::uniform(&"".into(), Contents::Whole(history))]);
+        let (contents, stems): (Vec<_>, _) = (
+            logged.or(elected).or(old_contents).unwrap_or_default(),
+            stems(cx.router.table()),
+        );
+        for (index, copy) in cx.copies.iter_mut().enumerate() {
+            if let Some(contents) = Regions::inherit(contents.iter(), &stems, index) {
+                *copy = LocalCopy::new(contents);
+            }
+        }
+        let ballots = State::decode(file)
+            .or(converted)
+            .map(|state| self.take_state(state))
+            .unwrap_or_default();
+        if ballots.is_empty() {
+            tracing::warn!(
+                "This member has no record of scope ownership, and grants no lease until it has learned it from the others"
+            );
+        }
+        let cx = &mut self.cx;
+        cx.group = Group::new(
+            election_config(&cx.router, &cx.config),
+            &ballots,
+            cx.rng.next_u64(),
+            cx.now,
+        );
+        let scopes = self.scopes.iter().map(|scope| scope.index);
+        let unseen = scopes
+            .filter(|scope| cx.copy(*scope).contents().only() == Some(&Contents::Unknown))
+            .collect();
+        self.phase = Phase::Surveying(Survey {
+            cursor: Cursor::default(),
+            unseen,
+        });
+    }
+
+    /// Returns the ballots that count.
+    fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
+        let (cx, owner) = (&mut self.cx, state.node);
+        // A crash has interrupted a file without a size.
+        state
+            .saved
+            .iter_mut()
+            .for_each(|file| file.bytes = file.bytes.max(1));
+        state
+            .saved
+            .into_iter()
+            .for_each(|file| cx.storage.note_file(file));
+        if owner == cx.own() {
+            self.scopes.iter_mut().for_each(|scope| {
+                scope.intent.wants_back = state.wanted_back.contains(cx.stem(scope.index))
+            });
+            return state.ballots;
+        }
+        tracing::warn!(
+            "This member's data directory is a copy of {owner}'s, or their volumes are swapped. Its keys count once the others have confirmed them. \
+             Unless that is meant as a hand-back, check which volume each member has"
+        );
+        self.directory_of = Some(owner);
+        // The positions in the log hold whoever runs on it. But the votes and acknowledgements were another member's.
+        for ballot in &mut state.ballots {
+            let stem = ballot.in_sync.stem().clone();
+            let scope = self
+                .scopes
+                .iter_mut()
+                .find(|scope| *cx.stem(scope.index) == stem);
+            let set = ballot
+                .in_sync
+                .only()
+                .and_then(Option::as_ref)
+                .filter(|set| set.writer == owner && ballot.is_trusted);
+            let is_handed_back = |scope: &&mut Scope| {
+                let row = cx.row(scope.index);
+                (row.writer, row.fallback) == (cx.own(), Some(owner))
+                    && set.is_some_and(|set| cx.copy(scope.index).position() >= Some(set.start))
+            };
+            // Copying a fallback's directory to the writer is a way to hand a scope back, also while the fallback is stopped.
+            if let Some(scope) = scope.filter(is_handed_back) {
+                scope.intent.forced = Some(cx.all_of(scope.index));
+                (ballot.vote, ballot.is_trusted) = (Vote::Unknown, false);
+            } else {
+                *ballot = Ballot::lost(&stem);
+            }
+        }
+        state.ballots
+    }
+
+    pub(super) fn survey(&mut self, host: &mut dyn Host) {
+        let (Phase::Surveying(Survey { cursor, unseen }), cx) = (&mut self.phase, &mut self.cx)
+        else {
+            return;
+        };
+        if !unseen.is_empty() && !cursor.is_at_end() {
+            return walk(host, cursor, |entry| {
+                let found = cx.router.table().lookup(entry.key());
+                unseen.retain(|scope| Some(*scope) != found);
+                !unseen.is_empty()
+            });
+        }
+        for scope in unseen {
+            cx.copies[scope.index()] =
+                LocalCopy::new(Regions::uniform(cx.stem(*scope), Contents::Empty));
+        }
+        let copies = cx
+            .group
+            .domains()
+            .iter()
+            .zip(&cx.copies)
+            .map(|(domain, copy)| (domain.shape(), copy.contents().clone()));
+        host.log_note(&Note::All(Copies(copies.collect())));
+        self.phase = Phase::Flushing(cx.flushes.request(Durability::Forced));
+    }
+
+    pub(super) fn drive_start(&mut self) {
+        match self.phase {
+            Phase::Running => return,
+            Phase::Flushing(flush) if self.cx.flushes.is_done(Durability::Forced, flush) => {
+                return self.begin_running();
+            }
+            Phase::Reading(_) => {}
+            // Reads are answered even if the disk is full.
+            Phase::Surveying(_) | Phase::Flushing(_) => {
+                self.report_copies();
+                self.publish_view();
+            }
+        }
+        self.elections_at = self.cx.now + self.cx.timing().beat;
+    }
+
+    fn begin_running(&mut self) {
+        let cx = &mut self.cx;
+        (self.phase, cx.has_news) = (Phase::Running, true);
+        cx.copies
+            .iter_mut()
+            .for_each(|copy| copy.synced = copy.position());
+        // The file tells a later run without scopes that this one had some.
+        let named = cx
+            .router
+            .table()
+            .iter()
+            .filter(|(scope, _)| !cx.is_unscoped(*scope));
+        let writers: Vec<_> = named
+            .map(|(_, row)| (row.prefix.clone(), row.writer))
+            .collect();
+        cx.storage.request(
+            WRITERS_FILE,
+            DiskAction::Replace(encode_writers(&writers).into()),
+        );
+        for scope in &self.scopes {
+            let shape = cx.domain(scope.index).shape();
+            if !cx.needs_spool(shape) {
+                cx.storage.request(&spool_file(shape), DiskAction::Remove);
+            }
+        }
+    }
+}

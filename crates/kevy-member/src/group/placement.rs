@@ -1,0 +1,251 @@
+//! What the table of scopes adds to an election: who keeps a copy, who may stand and in which order, and where a scope belongs.
+//! None of it bears on safety.
+
+use super::context::Context;
+use kevy_proto::domain::{Contents, Copy, InSync, Placement, Position, Regions, RoleName, Wishes};
+use kevy_proto::election::NodeId;
+use kevy_scope::{Handback, Mutation, ScopeIndex};
+
+/// The order in which members stand. Within each, the best copy stands first.
+#[derive(Clone, Copy)]
+enum Priority {
+    /// An operator has run `SCOPE TAKEOVER` here.
+    Forced,
+    /// The last writer, with its copy intact.
+    Incumbent,
+    /// A fallback, or a configured writer that follows it.
+    Standby,
+    /// Either of these without a trusted copy. Writes would wait while it fetches one.
+    Uncertain,
+}
+
+/// What this member and its operator intend for one scope.
+#[derive(Debug, Default)]
+pub(super) struct Intent {
+    /// The regions whose copy an operator has declared complete, until the scope has a writer.
+    pub(super) forced: Option<Regions<bool>>,
+    /// This member is the configured writer, has lost its copy or its state, and is to get the scope back.
+    pub(super) wants_back: bool,
+}
+
+impl Intent {
+    pub(super) fn is_forced(&self) -> bool {
+        self.forced.as_ref().is_some_and(|regions| *regions.outer())
+    }
+
+    /// Tells the election what this member has and wants. `invited` is the target of a move from here.
+    pub(super) fn report(&mut self, cx: &mut Context, scope: ScopeIndex, invited: Option<NodeId>) {
+        self.forced.take_if(|_| writer(cx, scope).is_some());
+        let forced = self
+            .forced
+            .clone()
+            .unwrap_or_else(|| Regions::uniform(cx.stem(scope), false));
+        let copies = cx
+            .copy(scope)
+            .contents()
+            .zip(&forced, |contents, is_forced| Copy {
+                is_forced: *is_forced,
+                ..describe(contents)
+            });
+        cx.group.domain_mut(scope.index()).0.local_mut().copies = copies;
+        self.revise_wants_back(cx, scope);
+        let priority = self.priority(cx, scope).map(|priority| priority as u8);
+        let is_server = cx.is_unscoped(scope) && cx.config.duties.may_be_primary;
+        let is_needed =
+            priority.is_some() || is_server || is_invited(cx, scope) || cx.domain(scope).leads();
+        let is_mutant =
+            cx.is_mutant(Mutation::TakeOverEmpty) && cx.row(scope).fallback == Some(cx.own());
+        let follows = (is_needed || cx.config.duties.reads.contains(&scope)) && !is_mutant;
+        // A member without a copy vouches for nothing, so it has nothing to catch up with.
+        let synced = if !follows && cx.copy(scope).is_empty() {
+            Some(Position {
+                term: u64::MAX,
+                ..Position::default()
+            })
+        } else {
+            cx.copy(scope).synced
+        };
+        let wishes = Wishes {
+            priority,
+            follows,
+            configured: Some(cx.row(scope).writer),
+            wants_back: self.wants_back,
+            invited,
+        };
+        let local = cx.group.domain_mut(scope.index()).0.local_mut();
+        (local.wishes, local.synced, local.is_withdrawn) = (wishes, synced, cx.is_leaving);
+    }
+
+    fn revise_wants_back(&mut self, cx: &Context, scope: ScopeIndex) {
+        let (domain, row, own) = (cx.domain(scope), cx.row(scope), cx.own());
+        if row.writer != own || domain.role() == RoleName::Writer {
+            self.wants_back = false;
+        } else if let Some(set) = domain
+            .in_sync()
+            .filter(|_| domain.role() != RoleName::Recovering)
+        {
+            let has_lost_it = set.writer == own && !is_standby(cx, scope);
+            let is_stand_in = Some(set.writer) == row.fallback || set.placement.is_takeover;
+            self.wants_back |= has_lost_it
+                || (is_stand_in && !domain.ballot().is_trusted)
+                || cx.identity.members().is_leaving(&set.writer, cx.now);
+        }
+    }
+
+    fn priority(&self, cx: &Context, scope: ScopeIndex) -> Option<Priority> {
+        let (domain, row, own) = (cx.domain(scope), cx.row(scope), cx.own());
+        let has_position = domain.local().copies.outer().position.is_some();
+        let may_be_primary =
+            cx.is_unscoped(scope) && cx.peers().quorum().is_voter(cx.peers().own());
+        match domain.in_sync() {
+            _ if cx.is_unscoped(scope) && !cx.config.duties.may_be_primary => None,
+            _ if self.is_forced() => Some(Priority::Forced),
+            // The group had no scopes before. Its best copy serves them until they have moved.
+            None if has_position => Some(Priority::Incumbent),
+            None => (row.writer == own || may_be_primary).then_some(Priority::Standby),
+            Some(set) if set.writer == own && (set.start.term == 0 || is_standby(cx, scope)) => {
+                Some(Priority::Incumbent)
+            }
+            Some(set) if set.writer == own => Some(Priority::Uncertain),
+            Some(set) => {
+                // A configured writer has no part in a scope that an operator has moved to a third member.
+                let is_near =
+                    Some(set.writer) == row.fallback || cx.peers().index_of(&set.writer).is_none();
+                let is_returning = row.writer == own
+                    && (is_near || self.wants_back || inherited(cx, scope).configured != Some(own));
+                let priority = if has_position && domain.ballot().is_trusted {
+                    Priority::Standby
+                } else {
+                    Priority::Uncertain
+                };
+                (row.fallback == Some(own) || is_returning || may_be_primary).then_some(priority)
+            }
+        }
+    }
+}
+
+fn describe(contents: &Contents) -> Copy {
+    match contents {
+        Contents::Empty | Contents::Partial => Copy::default(),
+        Contents::Unknown => Copy {
+            has_unknown_keys: true,
+            ..Copy::default()
+        },
+        Contents::Whole(history) => Copy {
+            position: Some(history.position()),
+            ..Copy::default()
+        },
+        Contents::Installing(spool) => Copy {
+            position: Some(spool.history.position()),
+            is_installing: true,
+            ..Copy::default()
+        },
+    }
+}
+
+/// The member that accepts followers now, which may be this one.
+pub(super) fn writer(cx: &Context, scope: ScopeIndex) -> Option<usize> {
+    let domain = cx.domain(scope);
+    let is_writer = |index: &usize| {
+        cx.status(scope, *index)
+            .is_some_and(|status| status.role == RoleName::Writer)
+    };
+    if domain.role() == RoleName::Writer {
+        Some(cx.peers().own())
+    } else {
+        domain.leader(cx.peers()).filter(is_writer)
+    }
+}
+
+/// Whether the scope is on its way to this member.
+pub(super) fn is_invited(cx: &Context, scope: ScopeIndex) -> bool {
+    let mut statuses = cx
+        .peers()
+        .others()
+        .filter_map(|index| cx.status(scope, index));
+    statuses.any(|status| status.wishes.invited == Some(cx.own()))
+}
+
+/// Whether this member's copy alone would let the scope go on.
+pub(super) fn is_standby(cx: &Context, scope: ScopeIndex) -> bool {
+    let domain = cx.domain(scope);
+    domain.ballot().is_trusted
+        && domain
+            .in_sync()
+            .is_some_and(|set| domain.is_in_sync(set, cx.own(), *domain.local().copies.outer()))
+}
+
+/// Whether the last writer has moved the scope to this member.
+pub(super) fn is_moved_here(cx: &Context, scope: ScopeIndex) -> bool {
+    cx.domain(scope)
+        .successor()
+        .is_some_and(|successor| successor.id == cx.own() && successor.is_permanent)
+}
+
+/// The placement of the last writer. A scope whose keys have changed has none, and returns to its configured writer.
+fn inherited(cx: &Context, scope: ScopeIndex) -> Placement {
+    let set = cx
+        .domain(scope)
+        .in_sync()
+        .filter(|set| set.shape == cx.domain(scope).shape());
+    set.map(|set| set.placement).unwrap_or_default()
+}
+
+/// The placement of a term that this member opens.
+pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
+    let configured = cx.row(scope).writer;
+    if configured == cx.own() || cx.is_unscoped(scope) || is_moved_here(cx, scope) {
+        return Placement {
+            configured: Some(configured),
+            is_takeover: false,
+        };
+    }
+    let (old, is_incumbent) = (
+        inherited(cx, scope),
+        cx.domain(scope)
+            .in_sync()
+            .is_none_or(|set| set.writer == cx.own()),
+    );
+    Placement {
+        is_takeover: old.is_takeover || !is_incumbent,
+        ..old
+    }
+}
+
+/// The members that can be in the in-sync set from the start of a term, because they have every acknowledged write.
+pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, Position)> {
+    let (domain, history) = (cx.domain(scope), cx.copy(scope).history());
+    let last = domain.ballot().in_sync.only().and_then(Option::as_ref);
+    let followers = cx.peers().others().filter_map(|index| {
+        let (id, status) = (cx.peers().id(index), cx.status(scope, index)?);
+        let (copy, history) = (*status.copies.only()?, history?);
+        let position = copy
+            .position
+            .filter(|position| history.includes(*position))?;
+        let was_in_sync =
+            status.ballot.is_trusted && last.is_some_and(|set| domain.is_in_sync(set, id, copy));
+        let has_all = was_in_sync || position.offset.saturating_add(1) == history.position().offset;
+        // A last writer that no longer stands is shutting down, or does not keep its copy.
+        let is_leaving =
+            status.wishes.priority.is_none() && last.is_some_and(|set| set.writer == id);
+        (has_all && status.wishes.follows && !is_leaving && cx.peers().is_connected(index))
+            .then_some((id, position))
+    });
+    followers.collect()
+}
+
+/// For a writer: the configured writer, if that is back, and whether the scope is to move there without an operator.
+pub(super) fn returned_writer(
+    cx: &Context,
+    scope: ScopeIndex,
+    set: &InSync,
+) -> Option<(NodeId, bool)> {
+    let row = cx.row(scope);
+    let wishes = cx.status_by_id(scope, &row.writer)?.wishes;
+    let is_edited = set.placement.configured != Some(row.writer);
+    let is_stand_in = set.placement.is_takeover && row.fallback == Some(cx.own());
+    let is_due =
+        wishes.wants_back || is_edited || (is_stand_in && cx.config.handback == Handback::Auto);
+    (wishes.priority.is_some() && wishes.configured == Some(row.writer) && (is_due || is_stand_in))
+        .then_some((row.writer, is_due))
+}

@@ -1,0 +1,363 @@
+//! One scope of a member: it carries out the duty that the election gives it.
+
+use super::Host;
+use super::context::{Context, in_stream};
+use super::follower::Follower;
+use super::handover::Handover;
+use super::placement::{self, Intent};
+use super::source::{Source, Subscriber};
+use crate::{Action, Durability, LinkId, Notice};
+use bytes::BytesMut;
+use kevy_elect::group::Duty;
+use kevy_proto::domain::{Contents, History, Position, Purpose, RoleName, Subscription};
+use kevy_proto::election::NodeId;
+use kevy_proto::log::{Requests, push_encoded_effects};
+use kevy_proto::scope::MoveId;
+use kevy_proto::time::{Instant, Now};
+use kevy_scope::{Effect, Report, ScopeIndex};
+
+#[derive(Debug)]
+pub(super) struct Scope {
+    pub(super) index: ScopeIndex,
+    pub(super) intent: Intent,
+    pub(super) follower: Follower,
+    /// From the first record of a term until its last.
+    pub(super) term: Option<Term>,
+    pub(super) handover: Option<Handover>,
+    /// While a winner fetches keys from here.
+    supply: Option<Subscriber>,
+    /// The last term in which this member has waited as a fallback, and the last in which a client has asked it to write.
+    stood_in: u64,
+    written_in: u64,
+}
+
+/// A term in which this member writes.
+#[derive(Debug)]
+pub(super) struct Term {
+    pub(super) source: Source,
+    pub(super) changes: Changes,
+    /// The first record is durable behind this flush.
+    flush: u64,
+    /// Once the term is lost: behind this barrier no thread has its lease.
+    closing: Option<u64>,
+    /// After an edit of `scopes`: where the scope goes next, and until when clients wait for that.
+    pub(super) in_transit: Option<(NodeId, Instant)>,
+}
+
+/// Who may change the keys of a scope. The states follow each other in a cycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Changes {
+    /// Nobody does, and every change is a record.
+    Stopped,
+    /// Clients, expiry and eviction do.
+    Allowed,
+    /// The view refuses clients. Commands that it has admitted before may run until this barrier has passed.
+    Quiescing(u64),
+    /// Nobody does, but the last commits may not be logged yet.
+    Draining,
+}
+
+impl Scope {
+    pub(super) fn new(index: ScopeIndex) -> Self {
+        Self {
+            index,
+            intent: Intent::default(),
+            follower: Follower::new(index),
+            term: None,
+            handover: None,
+            supply: None,
+            stood_in: 0,
+            written_in: 0,
+        }
+    }
+
+    pub(super) fn source(&self) -> Option<&Source> {
+        self.term.as_ref().map(|term| &term.source)
+    }
+
+    /// Whether this member has lost a term whose writes may still run. No ballot of a later term is stored until then.
+    pub(super) fn is_closing(&self, cx: &Context) -> bool {
+        let domain = cx.domain(self.index);
+        self.source()
+            .is_some_and(|source| source.start().term != domain.term() || !domain.leads())
+    }
+
+    fn should_write(&self, cx: &Context) -> bool {
+        cx.domain(self.index).role() == RoleName::Writer
+            && cx.domain(self.index).handover().is_none()
+    }
+
+    /// Whether this member has won as a fallback, and waits for a write before it opens the term.
+    pub(super) fn is_standing_in(&self, cx: &Context) -> bool {
+        cx.domain(self.index).leads() && self.stood_in == cx.domain(self.index).term()
+    }
+
+    pub(super) fn note_first_write(&mut self, cx: &Context) {
+        self.written_in = cx.domain(self.index).term();
+    }
+
+    /// Accepts a subscription, or says why not.
+    pub(super) fn subscribe(
+        &mut self,
+        cx: &mut Context,
+        member: usize,
+        link: LinkId,
+        request: Subscription,
+    ) -> Result<(), &'static str> {
+        let domain = cx.domain(self.index);
+        let is_served = request.term == domain.term()
+            && domain.role() == RoleName::Writer
+            && request.region.only() == Some(&true);
+        if request.purpose == Purpose::Follow {
+            let term = self
+                .term
+                .as_mut()
+                .filter(|_| is_served)
+                .ok_or("it does not write the scope now")?;
+            term.source
+                .subscribe(cx, member, Subscriber::new(link, self.index, request));
+        } else if !self.can_supply(cx, &request) {
+            return Err("it cannot supply these keys now");
+        } else if let Some(old) = self
+            .supply
+            .replace(Subscriber::new(link, self.index, request))
+        {
+            cx.release(old.link());
+        }
+        Ok(())
+    }
+
+    /// Whether the keys are one copy, which does not change during the term of `request`.
+    fn can_supply(&self, cx: &Context, request: &Subscription) -> bool {
+        let (domain, contents) = (
+            cx.domain(self.index),
+            cx.copy(self.index).contents().within(&request.region),
+        );
+        let is_still = domain.term() == request.term
+            && domain.duty() == Duty::Wait
+            && self.term.is_none()
+            && self.follower.is_idle();
+        is_still && matches!(contents, Some(Contents::Whole(_) | Contents::Unknown))
+    }
+
+    /// Does what is due and needs no keys.
+    pub(super) fn drive(&mut self, cx: &mut Context) {
+        if self.term.is_some() {
+            self.drive_term(cx);
+        } else {
+            self.follower.drive(cx);
+        }
+        if cx.domain(self.index).duty() == Duty::Ready && self.follower.is_idle() && !cx.has_news {
+            self.decide_opening(cx);
+        }
+        if let Some(mut supply) = self.supply.take() {
+            if self.can_supply(cx, supply.request()) && supply.drive(cx, false).is_ok() {
+                self.supply = Some(supply);
+            } else {
+                cx.release(supply.link());
+            }
+        }
+    }
+
+    /// A fallback opens its term only for a client's write. Until then the last writer may return, and keeps all of its writes.
+    fn decide_opening(&mut self, cx: &mut Context) {
+        let (scope, domain) = (self.index, cx.domain(self.index));
+        let is_fallback = cx.row(scope).fallback == Some(cx.own())
+            && !placement::is_moved_here(cx, scope)
+            && !self.intent.is_forced();
+        let last = domain
+            .in_sync()
+            .map(|set| set.writer)
+            .filter(|writer| *writer != cx.own());
+        let Some(last) = last.filter(|_| is_fallback && self.written_in != domain.term()) else {
+            return cx.domain_mut(scope).begin_opening();
+        };
+        match cx
+            .status_by_id(scope, &last)
+            .and_then(|status| status.wishes.priority)
+        {
+            None => {
+                cx.has_news |= std::mem::replace(&mut self.stood_in, domain.term()) != domain.term()
+            }
+            Some(priority)
+                if self.is_standing_in(cx) && Some(priority) < domain.local().wishes.priority =>
+            {
+                tracing::info!("Handing scope '{}' back to {last}", cx.prefix(scope));
+                cx.report(Effect::Report(Report::GaveBack { scope, to: last }));
+                cx.domain_mut(scope).resign();
+            }
+            // The last writer has lost its copy, or was up all the time and could not be elected.
+            Some(_) => cx.domain_mut(scope).begin_opening(),
+        }
+    }
+
+    fn drive_term(&mut self, cx: &mut Context) {
+        let (scope, is_closing, should_write) =
+            (self.index, self.is_closing(cx), self.should_write(cx));
+        let Some(term) = &mut self.term else { return };
+        if term.changes == Changes::Allowed && !should_write {
+            (term.changes, cx.has_news) = (Changes::Quiescing(cx.barriers.request()), true);
+        }
+        if is_closing {
+            term.source.disconnect(cx);
+            // Closing the feed releases replies, so every thread must first know that the lease is gone.
+            let barrier = *term.closing.get_or_insert_with(|| cx.barriers.request());
+            if term.changes == Changes::Stopped && cx.barriers.has_passed(barrier) {
+                cx.feeds.close(scope);
+                cx.actions.push_back(Action::Acknowledged);
+                cx.trim_tail(scope, &[]);
+                (self.term, cx.has_news) = (None, true);
+            }
+        } else if cx.domain(scope).role() == RoleName::Writer {
+            term.source.drive(cx);
+        } else if cx.domain(scope).duty() == Duty::Open
+            && cx.flushes.is_done(Durability::Forced, term.flush)
+        {
+            let (followers, placement) = (
+                placement::first_followers(cx, scope),
+                placement::placement(cx, scope),
+            );
+            let (domain, peers) = cx.group.domain_mut(scope.index());
+            domain.open(peers, term.source.start(), followers, placement);
+            cx.has_news = true;
+        }
+    }
+
+    /// The next state of [`Term::changes`], if it needs other foreign keys.
+    pub(super) fn due_changes(&self, cx: &Context) -> Option<Changes> {
+        match self.term.as_ref()?.changes {
+            Changes::Stopped if self.should_write(cx) => Some(Changes::Allowed),
+            Changes::Quiescing(barrier) if cx.barriers.has_passed(barrier) => {
+                Some(Changes::Draining)
+            }
+            Changes::Stopped | Changes::Allowed | Changes::Quiescing(_) | Changes::Draining => None,
+        }
+    }
+
+    fn is_opening_due(&self, cx: &Context) -> bool {
+        self.term.is_none() && cx.domain(self.index).duty() == Duty::Open
+    }
+
+    pub(super) fn has_work(&self, cx: &Context, may_write: bool) -> bool {
+        cx.copy(self.index).is_unlogged()
+            || self.due_changes(cx).is_some()
+            || self
+                .term
+                .as_ref()
+                .is_some_and(|term| term.changes == Changes::Draining || term.source.has_work(cx))
+            || self
+                .supply
+                .as_ref()
+                .is_some_and(|supply| supply.has_work(cx))
+            || (may_write && (self.is_opening_due(cx) || self.follower.has_work(cx)))
+    }
+
+    pub(super) fn work(
+        &mut self,
+        cx: &mut Context,
+        host: &mut dyn Host,
+        may_write: bool,
+        now: Now,
+    ) {
+        cx.log_contents(self.index, host);
+        if let Some(supply) = self
+            .supply
+            .take_if(|supply| supply.work(cx, host, now).is_err())
+        {
+            cx.release(supply.link());
+        }
+        if let Some(term) = &mut self.term {
+            if term.changes == Changes::Draining && host.log_commits() {
+                cx.take_written(self.index, false);
+                (term.changes, cx.has_news) = (Changes::Stopped, true);
+            }
+            term.source.work(cx, host, now);
+        } else if may_write && self.is_opening_due(cx) && host.log_commits() {
+            self.open(cx, host);
+        } else if may_write && self.follower.has_work(cx) {
+            self.follower.work(cx, host, now);
+        }
+    }
+
+    /// Logs an empty record on a new branch. Every copy that has it outranks all copies of earlier terms.
+    fn open(&mut self, cx: &mut Context, host: &mut dyn Host) {
+        assert!(self.follower.is_idle(), "a scope is written or followed");
+        let (scope, term, branch) = (
+            self.index,
+            cx.domain(self.index).term(),
+            cx.rng.next_u64() | 1,
+        );
+        if let Some(position) = cx.copy(scope).position() {
+            cx.notice(Notice::Applied(scope, in_stream(position)));
+        } else {
+            // The keys were merged, or are new. No other copy can continue to this state by records.
+            let histories = cx
+                .copy(scope)
+                .contents()
+                .values()
+                .filter_map(Contents::history);
+            let ancestors: Vec<_> = histories.flat_map(History::branches).collect();
+            let offset = ancestors
+                .iter()
+                .map(|end| end.offset.saturating_add(1))
+                .max()
+                .unwrap_or(0);
+            cx.set_contents(
+                scope,
+                &cx.all_of(scope),
+                &Contents::Whole(History::new(
+                    Position {
+                        term,
+                        offset,
+                        branch,
+                    },
+                    ancestors,
+                )),
+            );
+            cx.log_contents(scope, host);
+        }
+        if placement::is_moved_here(cx, scope) {
+            cx.report(Effect::ApplyStage {
+                id: MoveId(0),
+                scope,
+            });
+        }
+        let (start, mut entry) = (
+            Position {
+                term,
+                offset: cx.copy(scope).end().saturating_add(1),
+                branch,
+            },
+            BytesMut::new(),
+        );
+        push_encoded_effects(&mut entry, &Requests::none());
+        cx.log_record(scope, host, start, entry.freeze());
+        cx.feeds.open(scope, start);
+        cx.notice(Notice::Wrote(scope, in_stream(start)));
+        self.term = Some(Term {
+            source: Source::new(cx, scope, start),
+            changes: Changes::Stopped,
+            flush: cx.flushes.request(Durability::Forced),
+            closing: None,
+            in_transit: self
+                .next_writer(cx)
+                .map(|id| (id, cx.now + cx.timing().down_after)),
+        });
+    }
+
+    /// Who is about to write a scope that this member only passes on after an edit. A small scope then has no writer in between.
+    fn next_writer(&self, cx: &Context) -> Option<NodeId> {
+        let (scope, configured) = (self.index, cx.row(self.index).writer);
+        if cx.router.table().len() == 1 {
+            // This member restarts as the primary of a group without scopes.
+            return cx
+                .peers()
+                .others()
+                .all(|index| cx.status(scope, index).is_some())
+                .then(|| cx.own());
+        }
+        let is_agreed = cx.status_by_id(scope, &configured)?.wishes.configured == Some(configured);
+        (is_agreed && placement::placement(cx, scope).configured != Some(configured))
+            .then_some(configured)
+    }
+}

@@ -1,0 +1,219 @@
+//! A full sync walks over the keys while writes go on. Before each step it sends the records so far, without the effects on keys
+//! that the walk has not passed: those are read later, with the effects in them. So the copy is exact when the walk ends.
+//!
+//! A large value is sent in pieces, as it was at one offset. The records behind that offset wait until it has ended.
+//!
+//! The staging key of a `RENAME` is in the records only, so no walk finds it. A full sync cancels the stagings that are under way,
+//! and sends all effects of later ones.
+
+use crate::LinkId;
+use crate::group::backlog::Gone;
+use crate::group::context::Context;
+use crate::keys::{Cursor, Keys, Name, entries_of, push_entry};
+use bytes::{Bytes, BytesMut};
+use kevy_engine::Effects;
+use kevy_engine::keyspace::{Transfer, TransferProgress, is_staging_key, key_of_staged_rename};
+use kevy_proto::domain::Frame;
+use kevy_proto::log::{Requests, push_effects, push_selected_effects};
+use kevy_scope::{Mutation, ScopeIndex};
+
+/// How often the pieces of one key begin. A value that is replaced again and again is then sent whole.
+const ATTEMPTS: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct FullSync {
+    link: LinkId,
+    scope: ScopeIndex,
+    cursor: Cursor,
+    /// The receiver takes large values in pieces.
+    has_pieces: bool,
+    has_cancelled_stagings: bool,
+    large: LargeKeys,
+    keys: u64,
+    bytes: u64,
+}
+
+/// The large values that the walk has passed and that are not sent.
+#[derive(Debug, Default)]
+struct LargeKeys {
+    /// More than one only if they have the same position in the walk.
+    keys: Vec<Name>,
+    /// Of the last of them.
+    transfer: Option<Transfer>,
+    attempts: u32,
+}
+
+impl FullSync {
+    pub(super) fn new(link: LinkId, scope: ScopeIndex, has_pieces: bool) -> Self {
+        Self {
+            link,
+            scope,
+            cursor: Cursor::default(),
+            has_pieces,
+            has_cancelled_stagings: false,
+            large: LargeKeys::default(),
+            keys: 0,
+            bytes: 0,
+        }
+    }
+
+    /// The keys and bytes so far.
+    pub(super) fn copied(&self) -> (u64, u64) {
+        (self.keys, self.bytes)
+    }
+
+    /// Takes a step while no key can change. `sent` is the last record that the receiver needs nothing more of. Returns whether
+    /// the receiver's keys are now the state at the last record.
+    pub(super) fn step(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        sent: &mut u64,
+    ) -> Result<bool, Gone> {
+        if !std::mem::replace(&mut self.has_cancelled_stagings, true) {
+            if !cx.is_mutant(Mutation::KeepStagingsInSync) {
+                keys.cancel_stagings();
+            }
+            // No key was sent yet, so the records so far have nothing for the follower.
+            *sent = cx.copy(self.scope).end();
+        } else if let Some(transfer) = self.large.transfer.take() {
+            self.send_piece(cx, keys, transfer, Effects::on());
+        } else if !self.send_records(cx, keys, sent)? {
+            return Ok(false);
+        } else if let Some(key) = self.large.keys.last().cloned() {
+            self.begin_large(cx, keys, &key);
+        } else if !self.cursor.is_at_end() {
+            let (entries, count) = keys.read(
+                &mut self.cursor,
+                cx.frame_bytes(),
+                self.has_pieces.then_some(&mut self.large.keys),
+            );
+            self.keys += count;
+            self.send_keys(cx, entries);
+        }
+        Ok(self.cursor.is_at_end()
+            && self.large.keys.is_empty()
+            && *sent == cx.copy(self.scope).end())
+    }
+
+    /// Sends the records so far, with the effects on keys that were sent. Returns whether the next keys may be read.
+    fn send_records(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        sent: &mut u64,
+    ) -> Result<bool, Gone> {
+        while cx.has_window(self.link)
+            && let records @ [.., (last, _)] = &cx.read_records(self.scope, self.link, *sent)?[..]
+        {
+            let mut entries = BytesMut::new();
+            records
+                .iter()
+                .flat_map(|(_, entry)| entries_of(entry))
+                .for_each(|requests| self.select_effects(keys, &requests, &mut entries));
+            if !cx.is_mutant(Mutation::SkipRecordsInSync) {
+                cx.links.send(self.link, &Frame::Changes(entries.freeze()));
+            }
+            *sent = last.offset;
+        }
+        Ok(*sent == cx.copy(self.scope).end() && cx.has_window(self.link))
+    }
+
+    /// Appends the effects of one write on keys that were sent, and on staging keys.
+    fn select_effects(&self, keys: &mut Keys<'_>, requests: &Requests<'_>, entries: &mut BytesMut) {
+        let mut was_sent =
+            |key: &Name| self.cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
+        let mut unused = Effects::on();
+        push_selected_effects(entries, requests, |effect| {
+            let Some(name) = Name::of_effect(effect) else {
+                return false;
+            };
+            match key_of_staged_rename(effect) {
+                // The walk will find the value under its new name.
+                Some(to) if !was_sent(&Name::new(name.database, to)) => {
+                    unused.in_database(name.database, |of| of.emit(&[b"DEL", &name.key]));
+                    false
+                }
+                Some(_) | None => is_staging_key(&name.key) || was_sent(&name),
+            }
+        });
+        if !unused.is_empty() {
+            push_effects(entries, unused.iter());
+        }
+    }
+
+    fn send_keys(&mut self, cx: &mut Context, entries: BytesMut) {
+        self.bytes += entries.len() as u64;
+        if !entries.is_empty() {
+            cx.links.send(self.link, &Frame::Keys(entries.freeze()));
+        }
+    }
+
+    /// Sends the first piece of a key that was large when the walk passed it, or else all of it.
+    fn begin_large(&mut self, cx: &mut Context, keys: &mut Keys<'_>, name: &Name) {
+        let (keyspace, key) = (keys.keyspace_of(name), &*name.key);
+        let (mut effects, mut entries) = (name.effects(), BytesMut::new());
+        self.large.attempts += 1;
+        if self.large.attempts <= ATTEMPTS
+            && keyspace.has_pieces(key)
+            && let Some(transfer) = keyspace.begin_transfer(key, &mut effects)
+        {
+            let mut deletion = name.effects();
+            deletion.emit(&[b"DEL", key]);
+            push_effects(&mut entries, deletion.iter());
+            self.send_keys(cx, entries);
+            return self.send_piece(cx, keys, transfer, effects);
+        }
+        if let Some(entry) = keyspace.held(key) {
+            push_entry(&mut entries, entry, &mut effects);
+            self.keys += 1;
+        }
+        self.send_keys(cx, entries);
+        self.large.pop();
+    }
+
+    /// Sends the next piece, behind `effects`.
+    fn send_piece(
+        &mut self,
+        cx: &mut Context,
+        keys: &mut Keys<'_>,
+        mut transfer: Transfer,
+        mut effects: Effects,
+    ) {
+        let progress = keys
+            .keyspace_of(&Name::of_transfer(&transfer))
+            .advance_transfer(&mut transfer, &mut effects);
+        match progress {
+            TransferProgress::Running => transfer.emit_hiding(&mut effects),
+            TransferProgress::Complete => {
+                if cx.is_mutant(Mutation::SkipLastPiece) {
+                    effects.clear();
+                }
+                transfer.emit_deadline(&mut effects);
+                self.keys += 1;
+                self.large.pop();
+            }
+            // The records that wait might not fit the part that was sent. They are left out, and the key is read again.
+            TransferProgress::Lost => effects.in_database(transfer.database(), |effects| {
+                effects.emit(&[b"DEL", transfer.key()]);
+            }),
+        }
+        let mut entries = BytesMut::new();
+        push_effects(&mut entries, effects.iter());
+        self.bytes += entries.len() as u64;
+        cx.links.send(self.link, &Frame::Changes(entries.freeze()));
+        if progress == TransferProgress::Running {
+            self.large.transfer = Some(transfer);
+        } else {
+            cx.links.send(self.link, &Frame::Changes(Bytes::new()));
+        }
+    }
+}
+
+impl LargeKeys {
+    /// The last one is sent.
+    fn pop(&mut self) {
+        self.keys.pop();
+        self.attempts = 0;
+    }
+}

@@ -1,0 +1,413 @@
+//! A scope that this member writes: who follows it, how far each is, and who is in its in-sync set.
+
+mod full_sync;
+mod subscriber;
+
+pub(super) use subscriber::Subscriber;
+
+use super::Host;
+use super::context::{Context, in_stream};
+use super::feeds::Acks;
+use crate::pacing::Pacing;
+use crate::{Action, Notice};
+use kevy_proto::domain::Position;
+use kevy_proto::time::{Instant, Now};
+use kevy_replicate::Freshness;
+use kevy_scope::{Mutation, ScopeIndex};
+use std::time::Duration;
+use subscriber::End;
+
+/// How many heartbeats a new writer gives its followers to connect.
+const CONNECT_BEATS: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct Source {
+    scope: ScopeIndex,
+    /// The first record of the term.
+    start: Position,
+    /// Until when followers are expected to connect, once they can.
+    connects_until: Option<Instant>,
+    /// By member.
+    followers: Vec<Follower>,
+    pacing: Pacing,
+}
+
+/// What the writer knows of another member.
+#[derive(Debug, Default)]
+struct Follower {
+    subscriber: Option<Subscriber>,
+    /// The last offset that it has acknowledged, on any connection.
+    acked: Option<u64>,
+    freshness: Freshness,
+    /// Writes wait for it. It joins the in-sync set once it has this offset on its disk.
+    joins_at: Option<u64>,
+    /// Why its last subscription failed in a way that trying again does not help.
+    refusal: Option<String>,
+}
+
+impl Source {
+    pub(super) fn new(cx: &Context, scope: ScopeIndex, start: Position) -> Self {
+        let mut followers: Vec<_> = cx
+            .router
+            .membership()
+            .members()
+            .iter()
+            .map(|_| Follower::default())
+            .collect();
+        followers
+            .iter_mut()
+            .for_each(|follower| follower.freshness.acknowledge(0, 0, cx.now));
+        Self {
+            scope,
+            start,
+            connects_until: None,
+            followers,
+            pacing: Pacing::default(),
+        }
+    }
+
+    pub(super) fn start(&self) -> Position {
+        self.start
+    }
+
+    pub(super) fn subscriber(&self, member: usize) -> Option<&Subscriber> {
+        self.followers[member].subscriber.as_ref()
+    }
+
+    pub(super) fn subscriber_mut(&mut self, member: usize) -> Option<&mut Subscriber> {
+        self.followers[member].subscriber.as_mut()
+    }
+
+    pub(super) fn take_refusal(&mut self, member: usize) -> Option<String> {
+        self.followers[member].refusal.take()
+    }
+
+    /// The members that are connected, each with its state.
+    pub(super) fn followers(&self, cx: &Context) -> impl Iterator<Item = (usize, &'static str)> {
+        self.followers
+            .iter()
+            .enumerate()
+            .filter_map(|(index, follower)| {
+                let state = match follower.subscriber.as_ref()?.ack() {
+                    None => "loading",
+                    Some(_) if self.is_awaited(cx, index) && cx.is_candidate(self.scope, index) => {
+                        "standby"
+                    }
+                    Some(_) => "complete",
+                };
+                Some((index, state))
+            })
+    }
+
+    /// The connected follower that could take over soonest.
+    pub(super) fn standby(&self, cx: &Context) -> Option<usize> {
+        let candidates = cx
+            .peers()
+            .others()
+            .filter(|index| cx.is_candidate(self.scope, *index));
+        let acks = candidates
+            .filter_map(|index| Some((self.followers[index].ack()?.0, std::cmp::Reverse(index))));
+        acks.max().map(|(_, index)| index.0)
+    }
+
+    /// How many records the slowest connected follower lacks. One in a full sync lacks at least one.
+    pub(super) fn lag(&self, cx: &Context) -> u64 {
+        let lag = |subscriber: &Subscriber| {
+            cx.copy(self.scope)
+                .end()
+                .saturating_sub(subscriber.reached())
+                .max(subscriber.ack().is_none().into())
+        };
+        self.subscribers().map(lag).max().unwrap_or(0)
+    }
+
+    fn subscribers(&self) -> impl Iterator<Item = &Subscriber> {
+        self.followers
+            .iter()
+            .filter_map(|follower| follower.subscriber.as_ref())
+    }
+
+    /// Whether the term is so new that missing followers are probably still connecting.
+    pub(super) fn expects_followers(&self, now: Instant) -> bool {
+        self.connects_until.is_none_or(|until| now < until)
+    }
+
+    pub(super) fn subscribe(&mut self, cx: &mut Context, member: usize, subscriber: Subscriber) {
+        if let Some(old) = self.followers[member].subscriber.replace(subscriber) {
+            cx.release(old.link());
+        }
+    }
+
+    /// The term is over.
+    pub(super) fn disconnect(&mut self, cx: &mut Context) {
+        self.followers
+            .iter_mut()
+            .filter_map(|follower| follower.subscriber.take())
+            .for_each(|subscriber| cx.release(subscriber.link()));
+        self.pacing = Pacing::default();
+    }
+
+    /// When [`Source::drive`] is due even without news.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.pacing.deadline()
+    }
+
+    /// Takes acknowledgements, sends records, and keeps the in-sync set.
+    pub(super) fn drive(&mut self, cx: &mut Context) {
+        let scope = self.scope;
+        self.connects_until
+            .get_or_insert(cx.now + cx.timing().beat * CONNECT_BEATS);
+        let is_urgent = cx.feeds.take_waited(scope)
+            || cx.policy.min_replicas > 0
+            || cx.domain(scope).handover().is_some();
+        let is_paused = self.pacing.is_paused(is_urgent, cx.now);
+        cx.take_written(scope, !is_paused && self.subscribers().next().is_some());
+        let end = cx.copy(scope).end();
+        if !is_paused {
+            self.pacing.note_sent(end, cx.now);
+        }
+        cx.notice(Notice::Wrote(scope, in_stream(self.at(end))));
+        for (index, follower) in self.followers.iter_mut().enumerate() {
+            let result = follower
+                .subscriber
+                .as_mut()
+                .map(|subscriber| subscriber.drive(cx, is_paused));
+            follower.note_result(cx, (scope, index), result);
+            follower.acked = follower
+                .acked
+                .max(follower.ack().map(|(applied, _)| applied));
+            follower
+                .freshness
+                .acknowledge(follower.acked.unwrap_or(0), end, cx.now);
+        }
+        self.publish_acks(cx);
+        if cx.domain(scope).may_propose() {
+            self.revise_in_sync_set(cx, end);
+        }
+        self.trim(cx);
+    }
+
+    fn at(&self, offset: u64) -> Position {
+        Position {
+            offset,
+            ..self.start
+        }
+    }
+
+    fn trim(&mut self, cx: &mut Context) {
+        let limit = cx.policy.backlog_bytes;
+        let mut needs: Vec<_> = self
+            .subscribers()
+            .map(|subscriber| subscriber.need(limit))
+            .collect();
+        if !cx.has_backlog {
+            needs.extend(
+                self.followers
+                    .iter()
+                    .filter_map(|follower| Some((follower.acked?, limit))),
+            );
+        }
+        if !cx.trim_tail(self.scope, &needs) {
+            self.followers
+                .iter_mut()
+                .filter_map(|follower| follower.subscriber.as_mut())
+                .for_each(Subscriber::release_reserve);
+        }
+    }
+
+    fn is_awaited(&self, cx: &Context, member: usize) -> bool {
+        self.followers[member].joins_at.is_some()
+            || cx.domain(self.scope).awaits(&cx.peers().id(member))
+    }
+
+    /// Whether no reply waits for a follower that may still answer.
+    pub(super) fn is_acknowledged(&self, cx: &Context) -> bool {
+        let end = Some(cx.copy(self.scope).end());
+        let has_all = |index: &usize| self.followers[*index].acked >= end;
+        let is_enough = cx.peers().others().filter(has_all).count() >= cx.policy.min_replicas;
+        let matters = |index: &usize| {
+            self.followers[*index].ack().is_some() && (!is_enough || self.is_awaited(cx, *index))
+        };
+        cx.policy.min_replicas == 0
+            || cx
+                .peers()
+                .others()
+                .filter(matters)
+                .all(|index| has_all(&index))
+    }
+
+    /// Returns the last record that may have been acknowledged by what was published before.
+    fn publish_acks(&self, cx: &mut Context) -> u64 {
+        let awaited = cx
+            .peers()
+            .others()
+            .filter(|index| self.is_awaited(cx, *index) && !cx.is_mutant(Mutation::SkipStandbys));
+        let acks = Acks {
+            followers: self.followers.iter().filter_map(Follower::ack).collect(),
+            in_sync: awaited
+                .map(|index| self.followers[index].acked.unwrap_or(0))
+                .min(),
+            slowest: self.subscribers().map(Subscriber::reached).min(),
+        };
+        let good = self
+            .followers
+            .iter()
+            .filter(|follower| follower.is_within(cx.policy.max_lag, cx.now))
+            .count();
+        cx.has_news |= good != cx.feeds.good_followers(self.scope);
+        let (has_changed, end) = cx.feeds.set_acks(self.scope, acks, good);
+        cx.actions
+            .extend(has_changed.then_some(Action::Acknowledged));
+        end
+    }
+
+    /// Adds one follower that has caught up, or removes one that holds writes up.
+    fn revise_in_sync_set(&mut self, cx: &mut Context, end: u64) {
+        for index in cx.peers().others() {
+            let id = cx.peers().id(index);
+            let is_member = cx.domain(self.scope).awaits(&id);
+            let joined_at = if is_member {
+                None
+            } else {
+                self.prepare_joining(cx, index)
+            };
+            let is_late = is_member && self.is_late(cx, index, end);
+            if joined_at.is_none() && !is_late && (!is_member || self.is_wanted(cx, index)) {
+                continue;
+            }
+            if is_late {
+                tracing::warn!(
+                    "{id} lags behind in scope '{}', and its copy does not count until it has caught up",
+                    cx.prefix(self.scope)
+                );
+            }
+            let old = cx
+                .domain(self.scope)
+                .in_sync()
+                .into_iter()
+                .flat_map(|set| set.followers.iter().copied());
+            let new = old
+                .filter(|(member, _)| *member != id)
+                .chain(joined_at.map(|offset| (id, self.at(offset))))
+                .collect();
+            return cx.domain_mut(self.scope).propose(new, self.at(end));
+        }
+    }
+
+    /// Makes writes wait for a follower that has nearly caught up. Returns its offset once it has all earlier writes on its disk.
+    fn prepare_joining(&mut self, cx: &mut Context, index: usize) -> Option<u64> {
+        if !(self.followers[index].is_within(patience(cx), cx.now) && self.is_wanted(cx, index)) {
+            cx.has_news |= self.followers[index].joins_at.take().is_some();
+            return None;
+        }
+        if self.followers[index].joins_at.is_none() {
+            // The end is read after writes have begun to wait, so whatever was acknowledged without this follower lies before it.
+            self.followers[index].joins_at = Some(u64::MAX);
+            self.followers[index].joins_at = Some(self.publish_acks(cx));
+        }
+        let Follower {
+            subscriber,
+            joins_at,
+            ..
+        } = &mut self.followers[index];
+        joins_at.take_if(|offset| {
+            subscriber
+                .as_mut()
+                .is_some_and(|subscriber| subscriber.sync_to(cx, *offset))
+        })
+    }
+
+    /// Under `min_replicas_to_write` each member of the set delays writes, so readers are in it only while no candidate is.
+    fn is_wanted(&self, cx: &Context, index: usize) -> bool {
+        let is_standby = |other| {
+            cx.is_candidate(self.scope, other)
+                && self.followers[other].ack().is_some()
+                && cx.domain(self.scope).awaits(&cx.peers().id(other))
+        };
+        let (row, id) = (cx.row(self.scope), cx.peers().id(index));
+        let is_reader = !cx.is_unscoped(self.scope) && row.writer != id && row.fallback != Some(id);
+        cx.status(self.scope, index)
+            .is_none_or(|status| status.wishes.follows)
+            && !(cx.policy.min_replicas > 0
+                && is_reader
+                && cx
+                    .peers()
+                    .others()
+                    .any(|other| other != index && is_standby(other)))
+    }
+
+    /// Whether a follower lacks writes for too long. Under `min_replicas_to_write` it stays in the set unless others can replace it.
+    fn is_late(&self, cx: &Context, index: usize, end: u64) -> bool {
+        let follower = &self.followers[index];
+        // The first record of a term changes no key.
+        if follower.acked.unwrap_or(0).max(self.start.offset) >= end {
+            return false;
+        }
+        let is_slow = follower.freshness.at().unwrap_or_default() + patience(cx) < cx.now;
+        let is_absent = follower.ack().is_none()
+            && (follower.acked.is_some() || !self.expects_followers(cx.now));
+        if cx.policy.min_replicas == 0 {
+            return is_slow || (follower.ack().is_none() && cx.is_leaving);
+        }
+        let ahead = self
+            .followers
+            .iter()
+            .filter_map(Follower::ack)
+            .filter(|(applied, _)| Some(*applied) > follower.acked)
+            .count();
+        ahead + cx.policy.outside_replicas >= cx.policy.min_replicas && (is_slow || is_absent)
+    }
+
+    pub(super) fn has_work(&self, cx: &Context) -> bool {
+        self.subscribers().any(|subscriber| subscriber.has_work(cx))
+    }
+
+    /// One step of each full sync.
+    pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
+        for (index, follower) in self.followers.iter_mut().enumerate() {
+            let result = follower
+                .subscriber
+                .as_mut()
+                .map(|subscriber| subscriber.work(cx, host, now));
+            follower.note_result(cx, (self.scope, index), result);
+        }
+    }
+}
+
+/// How far a member of the in-sync set may lag. Writes wait that long under `min_replicas_to_write`.
+fn patience(cx: &Context) -> Duration {
+    cx.timing().down_after / if cx.policy.min_replicas > 0 { 2 } else { 1 }
+}
+
+impl Follower {
+    /// Its applied and durable offsets, if it is connected and has a whole copy.
+    fn ack(&self) -> Option<(u64, u64)> {
+        self.subscriber.as_ref()?.ack()
+    }
+
+    fn is_within(&self, lag: Duration, now: Instant) -> bool {
+        self.ack().is_some() && now <= self.freshness.at().unwrap_or_default() + lag
+    }
+
+    fn note_result(
+        &mut self,
+        cx: &mut Context,
+        (scope, index): (ScopeIndex, usize),
+        result: Option<Result<(), End>>,
+    ) {
+        let Some(Err(end)) = result else { return };
+        let (id, prefix) = (cx.peers().id(index), cx.prefix(scope));
+        match end {
+            End::Lost(reason) => {
+                tracing::info!("{id} stopped following scope '{prefix}': {reason}")
+            }
+            End::Refused(reason) => {
+                tracing::warn!("{id} cannot follow scope '{prefix}': {reason}");
+                self.refusal = Some(reason);
+            }
+        }
+        if let Some(subscriber) = self.subscriber.take() {
+            cx.release(subscriber.link());
+        }
+    }
+}

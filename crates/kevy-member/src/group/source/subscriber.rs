@@ -1,0 +1,242 @@
+//! The sending end of one stream: from a writer to a follower, or from any member to a winner that catches up.
+
+use super::full_sync::FullSync;
+use crate::LinkId;
+use crate::group::Host;
+use crate::group::backlog::Gone;
+use crate::group::context::Context;
+use crate::group::table::Selection;
+use kevy_proto::domain::{Frame, History, Purpose, Subscription};
+use kevy_proto::pacing::SYNC_RESERVE_BYTES;
+use kevy_proto::time::Now;
+use kevy_scope::ScopeIndex;
+
+#[derive(Debug)]
+pub(in crate::group) struct Subscriber {
+    link: LinkId,
+    scope: ScopeIndex,
+    request: Subscription,
+    phase: Phase,
+    /// The offset of the last record that was sent, or needed no sending.
+    sent: u64,
+    ack: Option<(u64, u64)>,
+    /// The last offset behind which a sync was requested.
+    sync_requested: Option<u64>,
+    /// The keys and bytes of the full sync, and its steps.
+    copied: (u64, u64),
+    steps: u64,
+    /// The last send has left no record behind.
+    is_caught_up: bool,
+    /// From the start of a full sync until the follower has caught up, its records may exceed the backlog.
+    has_reserve: bool,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// It is not known yet whether the subscriber can resume.
+    Starting,
+    Syncing(Box<(FullSync, Selection)>),
+    Streaming,
+}
+
+/// Why a stream has ended.
+#[derive(Debug)]
+pub(in crate::group) enum End {
+    /// The follower will connect again.
+    Lost(String),
+    /// It would end the same way again.
+    Refused(String),
+}
+
+impl From<Gone> for End {
+    fn from(_: Gone) -> Self {
+        Self::Refused("it fell behind by more than [replication] replication_buffer_size".into())
+    }
+}
+
+impl Subscriber {
+    pub(in crate::group) fn new(link: LinkId, scope: ScopeIndex, request: Subscription) -> Self {
+        let sent = request.position.map_or(0, |position| position.offset);
+        Self {
+            link,
+            scope,
+            request,
+            phase: Phase::Starting,
+            sent,
+            ack: None,
+            sync_requested: None,
+            copied: (0, 0),
+            steps: 0,
+            is_caught_up: false,
+            has_reserve: false,
+        }
+    }
+
+    pub(in crate::group) fn link(&self) -> LinkId {
+        self.link
+    }
+
+    pub(in crate::group) fn request(&self) -> &Subscription {
+        &self.request
+    }
+
+    /// The applied and the durable offset, once the copy is whole.
+    pub(in crate::group) fn ack(&self) -> Option<(u64, u64)> {
+        self.ack
+    }
+
+    /// The offset up to which it needs no more records.
+    pub(super) fn reached(&self) -> u64 {
+        self.ack.map_or(self.sent, |(applied, _)| applied)
+    }
+
+    /// Keys and bytes of the full sync so far.
+    pub(in crate::group) fn copied(&self) -> (u64, u64) {
+        self.copied
+    }
+
+    /// Changes while the follower gets on.
+    pub(in crate::group) fn progress(&self) -> (u64, Option<u64>) {
+        (self.steps, self.ack.map(|(applied, _)| applied))
+    }
+
+    /// Behind which offset records are kept in memory for it, and how many bytes of them, given the size of the backlog.
+    pub(super) fn need(&self, backlog_bytes: usize) -> (u64, usize) {
+        let reserve = if self.has_reserve {
+            backlog_bytes + SYNC_RESERVE_BYTES + self.copied.1 as usize
+        } else {
+            0
+        };
+        // Records that a pause or the window holds back for a moment should not have to be read from the disk.
+        (self.sent, reserve.max(backlog_bytes / 8))
+    }
+
+    pub(super) fn release_reserve(&mut self) {
+        self.has_reserve &= self.ack.is_none() || !self.is_caught_up;
+    }
+
+    /// Whether the follower has `offset` on its disk. If not, it is asked to sync its log once it has that record.
+    pub(in crate::group) fn sync_to(&mut self, cx: &mut Context, offset: u64) -> bool {
+        let is_durable = self.ack.is_some_and(|(_, durable)| durable >= offset);
+        if !is_durable
+            && self.ack.is_some()
+            && self.sent >= offset
+            && self.sync_requested < Some(offset)
+        {
+            self.sync_requested = Some(self.sent);
+            cx.links.send(self.link, &Frame::Sync);
+        }
+        is_durable
+    }
+
+    pub(in crate::group) fn drive(&mut self, cx: &mut Context, is_paused: bool) -> Result<(), End> {
+        while let Some(frame) = cx.links.pop(self.link) {
+            match (frame, &self.phase) {
+                (Frame::Ack(applied, durable), Phase::Streaming)
+                    if applied.max(durable) <= self.sent =>
+                {
+                    self.ack = Some((applied, durable))
+                }
+                // The follower installs a spool, which may take longer than a move waits without news.
+                (Frame::Sync, Phase::Streaming) => self.steps += 1,
+                (Frame::Refused(reason), _) => return Err(End::Refused(reason)),
+                _ => return Err(End::Lost("it sent an unexpected frame".into())),
+            }
+        }
+        if let Some(fault) = cx.links.fault(self.link) {
+            return Err(End::Lost(fault.to_owned()));
+        }
+        if matches!(self.phase, Phase::Starting) {
+            self.start(cx);
+        }
+        if matches!(self.phase, Phase::Streaming) && !(is_paused && self.is_caught_up) {
+            while cx.has_window(self.link) && self.send_records(cx)? {}
+            self.is_caught_up = self.sent >= cx.copy(self.scope).end();
+        }
+        Ok(())
+    }
+
+    /// Resumes the subscriber if the record behind its position can be found, and begins a full sync otherwise.
+    fn start(&mut self, cx: &mut Context) {
+        let copy = cx.copy(self.scope);
+        if copy
+            .history()
+            .zip(self.request.position)
+            .is_some_and(|(history, position)| history.continues(position))
+        {
+            if self.sent == copy.end() {
+                return self.resume(cx);
+            } else if self.send_records(cx).is_ok() {
+                return;
+            }
+        }
+        cx.links.send(self.link, &Frame::FullSync(self.history(cx)));
+        let sync = FullSync::new(
+            self.link,
+            self.scope,
+            self.request.purpose != Purpose::Merge,
+        );
+        self.phase = Phase::Syncing(Box::new((
+            sync,
+            Selection::new(cx.router.table(), self.request.region.clone()),
+        )));
+        (self.sent, self.has_reserve) = (cx.copy(self.scope).end(), true);
+    }
+
+    fn resume(&mut self, cx: &mut Context) {
+        if matches!(
+            std::mem::replace(&mut self.phase, Phase::Streaming),
+            Phase::Starting
+        ) {
+            cx.links.send(self.link, &Frame::Resume);
+        }
+    }
+
+    fn history(&self, cx: &Context) -> Option<History> {
+        cx.copy(self.scope)
+            .contents()
+            .within(&self.request.region)?
+            .history()
+            .cloned()
+    }
+
+    /// Returns whether there were any.
+    fn send_records(&mut self, cx: &mut Context) -> Result<bool, Gone> {
+        let records = cx.read_records(self.scope, self.link, self.sent)?;
+        let Some((last, _)) = records.last() else {
+            return Ok(false);
+        };
+        self.sent = last.offset;
+        self.resume(cx);
+        cx.links.send(self.link, &Frame::Records(records));
+        Ok(true)
+    }
+
+    pub(in crate::group) fn has_work(&self, cx: &Context) -> bool {
+        matches!(self.phase, Phase::Syncing(_)) && cx.has_window(self.link)
+    }
+
+    /// One step of the full sync.
+    pub(in crate::group) fn work(
+        &mut self,
+        cx: &mut Context,
+        host: &mut dyn Host,
+        now: Now,
+    ) -> Result<(), End> {
+        // Keys are read only while every change to them is a record.
+        let may_read = self.has_work(cx) && host.log_commits();
+        let (Phase::Syncing(syncing), true) = (&mut self.phase, may_read) else {
+            return Ok(());
+        };
+        cx.take_written(self.scope, false);
+        let (sync, selection) = &mut **syncing;
+        let stepped = sync.step(cx, &mut selection.keys(host, now), &mut self.sent);
+        host.commit();
+        (self.copied, self.steps) = (sync.copied(), self.steps + 1);
+        if stepped? {
+            cx.links.send(self.link, &Frame::Synced(self.history(cx)));
+            self.phase = Phase::Streaming;
+        }
+        Ok(())
+    }
+}

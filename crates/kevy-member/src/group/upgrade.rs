@@ -1,0 +1,131 @@
+//! Converts formats 1 and 2 of `scopes.meta`. They have terms from 0 on, and generations in place of positions.
+
+use super::table::stem_of;
+use kevy_proto::domain::{
+    Ballot, Contents, History, InSync, Placement, Position, Regions, Shape, State,
+};
+use kevy_proto::election::Vote;
+use kevy_proto::scope::{CopyState, Generation, Prefix, ScopeState};
+use kevy_scope::ScopeTable;
+
+/// Generations rank copies as positions do. Within a generation the writer's copy is ahead.
+fn position(generation: Generation, is_written: bool, branch: u64) -> Position {
+    let offset = generation.number.min(u64::MAX / 8) * 2 + u64::from(is_written);
+    Position {
+        term: generation.term.0.saturating_add(1),
+        offset,
+        branch,
+    }
+}
+
+/// The state and the contents that an old file stands for. `branch` is a random id.
+pub(super) fn convert(
+    old: &ScopeState,
+    table: &ScopeTable,
+    branch: u64,
+) -> (State, Vec<Regions<Contents>>) {
+    let mut copies = old.copies.clone();
+    if copies.is_empty() {
+        // Format 1 did not replicate scopes. The first writer merges the keys of all members.
+        copies = table
+            .iter()
+            .map(|(_, row)| (row.prefix.clone(), CopyState::default()))
+            .collect();
+    }
+    let stems: Vec<_> = copies
+        .iter()
+        .map(|(prefix, _)| stem_of(prefix.as_str()))
+        .collect();
+    let scopes = copies.iter().zip(&stems).map(|((prefix, copy), stem)| {
+        convert_scope(old, table, (prefix, Shape::of(stem, &stems)), copy, branch)
+    });
+    let (ballots, contents) = scopes.unzip();
+    let wanted = copies
+        .iter()
+        .zip(stems)
+        .filter(|((_, copy), _)| copy.wants_back);
+    (
+        State {
+            node: old.memory.node,
+            ballots,
+            wanted_back: wanted.map(|(_, stem)| stem).collect(),
+            saved: Vec::new(),
+        },
+        contents,
+    )
+}
+
+fn convert_scope(
+    old: &ScopeState,
+    table: &ScopeTable,
+    (prefix, shape): (&Prefix, Shape),
+    copy: &CopyState,
+    branch: u64,
+) -> (Ballot, Regions<Contents>) {
+    let (stem, own) = (stem_of(prefix.as_str()), old.memory.node);
+    let configured = table
+        .find(prefix.as_bytes())
+        .map(|scope| table.scope(scope).writer);
+    // A scope in its first term may have no record.
+    let record = old
+        .memory
+        .scopes
+        .iter()
+        .find(|record| record.prefix == *prefix);
+    let written_in = record.map_or((configured == Some(own)).then_some(0), |record| {
+        record.data.map(|term| term.0)
+    });
+    let has_opened = copy.newest.number > 0;
+    let contents = match copy
+        .complete
+        .filter(|_| has_opened && !copy.is_loading && !copy.is_unmerged)
+    {
+        Some(generation) => {
+            let branch = if copy.is_received { 0 } else { branch };
+            Contents::Whole(History::new(
+                position(generation, written_in.is_some(), branch),
+                Vec::new(),
+            ))
+        }
+        None if copy.is_received && has_opened => Contents::Partial,
+        None => Contents::Unknown,
+    };
+    // Each member makes up the set that it knows of. The last writer's gets the highest version, and prevails.
+    let written_in = written_in.filter(|_| !has_opened || copy.complete >= Some(copy.newest));
+    let holder = record
+        .map(|record| record.holder)
+        .or(configured)
+        .filter(|_| has_opened);
+    let start = if has_opened {
+        position(copy.newest, false, 0)
+    } else {
+        Position::default()
+    };
+    let set = written_in.map(|_| own).or(holder).map(|writer| InSync {
+        start,
+        version: written_in.map_or(0, |term| term.saturating_add(1)),
+        writer,
+        followers: Vec::new(),
+        end: start,
+        shape,
+        placement: Placement {
+            configured: configured.filter(|_| !copy.wants_back),
+            is_takeover: record.is_some_and(|record| record.over.is_some()),
+        },
+    });
+    let term = record
+        .map_or(0, |record| record.term.0)
+        .saturating_add(1)
+        .max(start.term);
+    let ballot = if old.memory.forgotten {
+        Ballot::lost(&stem)
+    } else {
+        Ballot {
+            term,
+            vote: Vote::Unknown,
+            is_trusted: !copy.is_copied_directory,
+            in_sync: Regions::uniform(&stem, set),
+        }
+    };
+    (ballot, Regions::uniform(&stem, contents))
+}

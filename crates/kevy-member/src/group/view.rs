@@ -1,0 +1,197 @@
+//! What a member answers for each scope.
+
+use super::context::Context;
+use super::scope::{Changes, Scope};
+use kevy_elect::group::{Duty, Obstacle};
+use kevy_proto::domain::RoleName;
+use kevy_proto::election::NodeId;
+use kevy_scope::{Posture, Stance};
+
+impl Scope {
+    /// `before` is the posture in the last view.
+    pub(super) fn stance(&self, cx: &Context, before: Option<Posture>) -> Stance {
+        let (holder, domain) = (self.holder(cx), cx.domain(self.index));
+        let is_vacant = self.is_vacant(cx, holder);
+        let posture = match &self.handover {
+            // Clients wait here until the target knows that it is the next writer.
+            Some(handover) if handover.has_stopped_writes() => Posture::Moving(handover.to().id),
+            // Without a lease this tells the host to give up the replies of the lost term.
+            _ if self.is_closing(cx) => Posture::Moving(cx.own()),
+            _ if domain.leads() => self.posture_of_winner(cx, before),
+            _ if is_vacant => Posture::Fenced,
+            _ => self.redirect(cx, holder),
+        };
+        Stance {
+            posture,
+            holder,
+            until: domain.lease().end(),
+            has_keys: self.is_readable(cx),
+            is_vacant,
+        }
+    }
+
+    fn posture_of_winner(&self, cx: &Context, before: Option<Posture>) -> Posture {
+        let domain = cx.domain(self.index);
+        let not_yet = if self.is_standing_in(cx) && matches!(domain.duty(), Duty::Ready)
+            || before == Some(Posture::FirstWrite)
+        {
+            Posture::FirstWrite
+        } else {
+            Posture::Moving(cx.own())
+        };
+        if domain.lease().end().is_some_and(|end| end <= cx.now) {
+            return Posture::Fenced;
+        }
+        let Some(term) = self
+            .term
+            .as_ref()
+            .filter(|term| term.changes == Changes::Allowed)
+        else {
+            return not_yet;
+        };
+        let lacks_followers = cx.feeds.good_followers(self.index) + cx.policy.outside_replicas
+            < cx.policy.min_replicas;
+        match term.in_transit {
+            Some((to, until)) if cx.now < until => Posture::Moving(to),
+            // Clients retry after `-QUIESCED`, and would fail on `-NOREPLICAS`.
+            _ if lacks_followers
+                && term.source.expects_followers(cx.now)
+                && before != Some(Posture::Open) =>
+            {
+                not_yet
+            }
+            _ => Posture::Open,
+        }
+    }
+
+    /// The member that writes the scope, is about to, or did last. It is no member if the scope has never had a writer.
+    pub(super) fn holder(&self, cx: &Context) -> NodeId {
+        let (domain, peers) = (cx.domain(self.index), cx.peers());
+        if domain.leads() {
+            return cx.own();
+        }
+        let in_other_table = || {
+            let statuses = peers
+                .others()
+                .filter_map(|index| Some((index, domain.differing_status_of(peers, index)?)));
+            let writers = statuses.filter(|(index, status)| {
+                status.role == RoleName::Writer && peers.stream_port(*index).is_none()
+            });
+            writers
+                .max_by_key(|(_, status)| status.ballot.term)
+                .map(|(index, _)| index)
+        };
+        let has_opened = domain
+            .in_sync()
+            .is_some_and(|set| set.start.term > domain.resignation().term);
+        let successor = domain
+            .successor()
+            .filter(|_| !has_opened)
+            .map(|successor| successor.id);
+        let leader = domain
+            .leader(peers)
+            .or_else(in_other_table)
+            .map(|index| peers.id(index));
+        leader
+            .or(successor)
+            .or(domain.in_sync().map(|set| set.writer))
+            .unwrap_or(cx.row(self.index).writer)
+    }
+
+    /// Whether this member would be the next to write.
+    fn is_next(&self, cx: &Context, holder: NodeId) -> bool {
+        let domain = cx.domain(self.index);
+        holder == cx.own()
+            || domain.role() == RoleName::Candidate
+            || (domain.local().wishes.priority.is_some() && is_gone(cx, holder))
+    }
+
+    fn is_vacant(&self, cx: &Context, holder: NodeId) -> bool {
+        let domain = cx.domain(self.index);
+        let lacks_keys = || {
+            matches!(
+                domain.obstacle(cx.peers()),
+                Some(Obstacle::NoCurrentCopy(_) | Obstacle::OtherTable(_))
+            )
+        };
+        cx.peers().index_of(&holder).is_none()
+            || (domain.role() == RoleName::Follower && self.is_next(cx, holder) && lacks_keys())
+    }
+
+    /// Where writes go while another member holds the scope, or nobody.
+    fn redirect(&self, cx: &Context, holder: NodeId) -> Posture {
+        let (domain, row, own) = (cx.domain(self.index), cx.row(self.index), cx.own());
+        if self.is_next(cx, holder) {
+            let has_quorum = cx.peers().quorum().is_met(
+                cx.peers()
+                    .others()
+                    .filter(|index| cx.status(self.index, *index).is_some()),
+            );
+            let has_opened = domain.role() != RoleName::Recovering && domain.in_sync().is_some();
+            return if has_quorum && has_opened {
+                Posture::Moving(own)
+            } else {
+                Posture::Fenced
+            };
+        }
+        // Members without a part in the scope follow their table as long as that leads anywhere, also after a move.
+        let fallback = row.fallback.filter(|id| cx.peers().index_of(id).is_some());
+        let knows_better = row.writer == own
+            || [Some(own), Some(holder)].contains(&fallback)
+            || domain.leader(cx.peers()).is_none();
+        Posture::Elsewhere(match fallback {
+            Some(fallback) if holder == row.writer && is_gone(cx, holder) && fallback != own => {
+                fallback
+            }
+            _ if knows_better || is_gone(cx, row.writer) => holder,
+            _ => row.writer,
+        })
+    }
+
+    /// Whether the copy has records of an earlier term that the present writer lacks.
+    pub(super) fn is_outdated(&self, cx: &Context) -> bool {
+        let both = cx
+            .copy(self.index)
+            .position()
+            .zip(cx.domain(self.index).in_sync());
+        both.is_some_and(|(position, set)| {
+            position.term < set.start.term && position.offset >= set.start.offset
+        })
+    }
+
+    fn is_readable(&self, cx: &Context) -> bool {
+        let (domain, copy) = (cx.domain(self.index), cx.copy(self.index));
+        if self.term.is_some() {
+            return true;
+        }
+        if domain.in_sync().is_none()
+            && !cx.is_unscoped(self.index)
+            && cx.peers().index_of(&cx.row(self.index).writer).is_none()
+        {
+            // The scope has never had a writer, so it is empty unless a member has brought keys.
+            let is_empty = |index| {
+                cx.status(self.index, index)
+                    .is_some_and(|status| status.copies == domain.local().copies)
+            };
+            return copy.is_empty() && cx.peers().others().all(is_empty);
+        }
+        if copy.position().is_none()
+            || self.follower.is_loading()
+            || self.is_outdated(cx)
+            || domain.ballot().in_sync.only().is_none()
+        {
+            return false;
+        }
+        let is_last_writer = domain.in_sync().is_some_and(|set| set.writer == cx.own());
+        matches!(domain.duty(), Duty::Ready | Duty::Open)
+            || (domain.local().wishes.follows
+                && (domain.ballot().is_trusted || self.follower.is_streaming())
+                && (is_last_writer || !self.follower.is_stale(cx)))
+    }
+}
+
+fn is_gone(cx: &Context, id: NodeId) -> bool {
+    cx.peers()
+        .index_of(&id)
+        .is_none_or(|index| cx.peers().is_down(index))
+}

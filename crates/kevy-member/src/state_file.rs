@@ -1,0 +1,65 @@
+//! Checks `scopes.meta` before a member starts.
+
+use kevy_log::{Disk, DiskAction, DiskFault};
+use kevy_proto::domain::{MAX_STATE_BYTES, State};
+use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeMemoryFault, ScopeState};
+use kevy_scope::Memory;
+use std::{fmt, io};
+
+/// Where a file is kept that cannot be read.
+const DAMAGED_FILE: &str = "scopes.meta.damaged";
+
+/// Why a node must not start.
+#[derive(Debug)]
+pub enum ScopesError {
+    /// A newer kevy wrote it.
+    Newer(u32),
+    /// The disk does not work.
+    Disk(DiskFault),
+}
+
+impl fmt::Display for ScopesError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Newer(version) => write!(
+                f,
+                "{SCOPE_MEMORY_FILE} is of format {version}, which a newer kevy has written: start that one"
+            ),
+            Self::Disk(fault) => write!(f, "{SCOPE_MEMORY_FILE}: {fault}"),
+        }
+    }
+}
+
+impl std::error::Error for ScopesError {}
+
+/// Reads what this node remembers of scopes. A file that cannot be understood is renamed, for whoever looks for the reason.
+///
+/// # Errors
+/// If the node must not start.
+pub async fn read_scopes(disk: &mut impl Disk) -> Result<Memory, ScopesError> {
+    let read = DiskAction::Read {
+        offset: 0,
+        length: MAX_STATE_BYTES + 1,
+    };
+    let bytes = match disk.perform(SCOPE_MEMORY_FILE, read).await {
+        Ok(bytes) => bytes,
+        Err(fault) if fault.kind == io::ErrorKind::NotFound => return Ok(Memory::Lost),
+        Err(fault) => return Err(ScopesError::Disk(fault)),
+    };
+    match ScopeState::decode(&bytes) {
+        Ok(state) if state.copies.is_empty() => Ok(Memory::Known(state.memory)),
+        Ok(state) => Ok(Memory::Stored(state)),
+        // The member reads the present format itself.
+        Err(_) if State::decode(&bytes).is_some() => Ok(Memory::Lost),
+        Err(ScopeMemoryFault::Version(version)) => Err(ScopesError::Newer(version)),
+        Err(_) => {
+            tracing::error!("{SCOPE_MEMORY_FILE} is damaged: it is kept as {DAMAGED_FILE}");
+            let to = DAMAGED_FILE.into();
+            let renamed = disk
+                .perform(SCOPE_MEMORY_FILE, DiskAction::Rename { to })
+                .await;
+            renamed.map_err(ScopesError::Disk)?;
+            Ok(Memory::Lost)
+        }
+    }
+}
