@@ -1,5 +1,6 @@
 //! What an election needs to know.
 
+use kevy_proto::election::Ballot;
 use crate::{Membership, Timing, TimingFault};
 
 /// What an election needs to know.
@@ -89,4 +90,13 @@ impl Mutation {
     pub fn is(self, other: Self) -> bool {
         cfg!(feature = "mutations") && self == other
     }
+}
+
+/// What a member remembers when it starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Memory {
+    /// The ballot in its file.
+    Ballot(Ballot),
+    /// There is no file, or it cannot be read.
+    Lost,
 }

@@ -251,14 +251,7 @@ impl ScopeTable {
         named.filter(|(_, id)| !is_member(id)).collect()
     }
 
-    /// The scope of the key `prefix`; for [`UNSCOPED`], that scope.
-    pub(crate) fn covering(&self, prefix: &Prefix) -> Option<ScopeIndex> {
-        self.lookup(crate::region::stem(prefix))
-    }
 
-    pub(crate) fn prefixes(&self) -> Vec<&Prefix> {
-        self.scopes.iter().map(|row| &row.prefix).collect()
-    }
 
     /// What an operator should know. `members`: how many there are.
     pub fn warning(&self, members: usize) -> Option<ScopeWarning> {

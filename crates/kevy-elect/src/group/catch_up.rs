@@ -5,14 +5,14 @@
 //! * one member of the newest in-sync set. It knows that set, because a majority has stored it and a majority has voted; or
 //! * without scopes, each of a majority of the members.
 //!
-//! Only trusted copies count for that. Any whole copy may be fetched.
+//! Only trusted copies count for that.
 
 use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
 use crate::Mutation;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Stem};
+use kevy_proto::domain::{Copy, InSync, Position, Purpose, Regions, RoleName, Status, Stem};
 use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
 
@@ -65,6 +65,12 @@ struct Report {
     index: usize,
     copy: Copy,
     is_trusted: bool,
+}
+
+/// Whether a member's copy may be fetched. Without an in-sync set to check its history against, an untrusted one may be another
+/// group's.
+pub(super) fn is_usable(peers: &Peers, status: &Status) -> bool {
+    status.ballot.is_trusted || peers.has_in_sync_sets()
 }
 
 impl CatchingUp {
@@ -216,7 +222,7 @@ impl Domain {
             return false;
         }
         let heard = self.heard[index].as_ref();
-        let position = heard.and_then(|heard| heard.status.copies.get(stem).position);
+        let position = heard.filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status)).and_then(|heard| heard.status.copies.get(stem).position);
         let (waited, timing) = (
             peers.now.saturating_since(state.progress_at),
             peers.timing(),
@@ -226,8 +232,7 @@ impl Domain {
         }
         // Its last heartbeat may be out of date. A successor is known to have everything.
         let may_be_ahead = heard.is_none_or(|heard| {
-            let is_follower = heard.is_same_shape
-                && heard.status.role != RoleName::Recovering
+            let is_follower = heard.status.role != RoleName::Recovering
                 && position.is_some();
             is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)
         });
@@ -258,7 +263,7 @@ impl Domain {
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts && !is_ignored && status.role != RoleName::Recovering).then_some(report)
+            (counts && !is_ignored && is_usable(peers, status) && status.role != RoleName::Recovering).then_some(report)
         });
         let own = Report {
             index: peers.own(),

@@ -41,6 +41,8 @@ pub struct Domain {
     pub(super) goal: Option<(Position, Instant)>,
     /// The copy has, durably, all writes from before this time.
     pub(super) caught_up_at: Option<Instant>,
+    /// The last term for which a refusal was reported.
+    pub(super) refused_in: u64,
     /// What the last urgent heartbeat was sent for.
     announced: Option<(RoleName, bool, Resignation, Wishes)>,
     events: VecDeque<Event>,
@@ -112,8 +114,10 @@ pub enum Event {
     Stood(u64),
     /// It has voted for this member.
     Voted(u64, NodeId),
-    /// Too few members have voted for it.
-    Lost(u64),
+    /// It does not vote for this member, whose copy is behind its own.
+    Refused(u64, NodeId),
+    /// It has lost, with so many votes.
+    Lost(u64, usize),
     /// A majority has voted for it.
     Won(u64),
     /// It goes on without the better copy of this member, which it could not fetch.
@@ -174,7 +178,7 @@ impl Domain {
             backoff_until: peers.now,
             goal: None,
             caught_up_at: None,
-            announced: None,
+            refused_in: 0, announced: None,
             events: VecDeque::new(),
         }
     }
@@ -307,7 +311,8 @@ impl Domain {
     pub(super) fn advance(&mut self, peers: &Peers, random: u64) {
         self.recover(peers);
         self.reach_goal();
-        self.stand_if_due(peers);
+        self.vote(peers);
+self.stand_if_due(peers);
         self.count_votes(peers, random);
         self.renew_lease(peers);
         self.catch_up(peers);

@@ -103,8 +103,6 @@ impl Domain {
             self.take_promise(peers, from, status);
         } else if claims_victory && self.resignation.term < self.term() {
             return self.promise(peers, from, (status, round), sent_after);
-        } else if status.role == RoleName::Candidate {
-            self.vote(peers, from);
         }
         false
     }
@@ -163,7 +161,8 @@ impl Domain {
         (self.ballot.term, self.goal) = (term, None);
     }
 
-    /// Promises the winner of this term to vote for nobody else for `down_after`. Returns whether the promise is a new one.
+    /// Promises the winner of this term to vote for nobody else for `down_after`. Returns whether it waits for the answer: to
+    /// begin its lease, or to learn this member's position for a hand-over.
     fn promise(
         &mut self,
         peers: &Peers,
@@ -189,7 +188,7 @@ impl Domain {
         if is_open && self.goal.is_none() {
             self.goal = status.copies.outer().position.zip(sent_after);
         }
-        is_new
+        is_new || (status.wishes.invited.is_some() && !peers.has_in_sync_sets())
     }
 
     /// The lease counts from when the round was sent. Counting from now would let a late answer extend it beyond the promise.

@@ -191,6 +191,15 @@ impl Group {
         self.peers.notify_all();
     }
 
+    /// The same, in a round that began no earlier than `since`.
+    pub fn probe(&mut self, since: Instant, now: Instant) {
+        let (rounds, interval) = (self.peers.heartbeats.rounds(), self.peers.timing().heartbeat);
+        if rounds.sent_at(rounds.last()) < Some(since) {
+            self.peers.heartbeats.begin_round(interval, now);
+        }
+        self.notify_all();
+    }
+
     /// The next heartbeat, with the index of its receiver. The host fills in its `table`.
     pub fn poll_heartbeat(&mut self) -> Option<(usize, Heartbeat)> {
         let (to, mut heartbeat) = self.peers.poll_heartbeat()?;

@@ -1,9 +1,9 @@
 //! Who stands, who votes, and who has won.
 //!
-//! Votes only ensure that a term has one winner, and that its lease begins after all earlier ones. Voters do not compare copies,
-//! because the winner fetches the best one. The order in which members stand is therefore a matter of preference, not of safety.
+//! Votes only ensure that a term has one winner, and that its lease begins after all earlier ones. The winner fetches the best copy.
+//! So who wins is a matter of preference, not of safety.
 
-use super::catch_up::CatchingUp;
+use super::catch_up::{CatchingUp, is_usable};
 use super::domain::Role;
 use super::{Domain, Event, Peers};
 use crate::Mutation;
@@ -42,18 +42,35 @@ impl Domain {
             && (!is_bound || peers.is_mutant(Mutation::ForgetDownAfter))
     }
 
-    /// The member `from` is a candidate in the present term.
-    pub(super) fn vote(&mut self, peers: &Peers, from: usize) {
-        if self.ballot.vote == Vote::None && self.may_vote(peers, self.term()) {
-            self.ballot.vote = Vote::For(peers.id(from));
-            self.report(Event::Voted(self.term(), peers.id(from)));
+    /// Votes for a candidate in the present term, if there is one.
+    pub(super) fn vote(&mut self, peers: &Peers) {
+        if self.ballot.vote != Vote::None || !self.may_vote(peers, self.term()) {
+            return;
+        }
+        let candidates = peers.others().filter_map(|index| {
+            let status = self.status_of(peers, index).filter(|status| status.role == RoleName::Candidate)?;
+            (status.ballot.term == self.term()).then(|| (status.copies.outer().position, peers.id(index)))
+        });
+        let Some((position, id)) = candidates.max() else {
+            return;
+        };
+        // Where every member may stand, electing the better copy is quicker than fetching it. This member's position is final
+        // once the term is stored. A successor is known to have everything.
+        let is_successor = self.successor().is_some_and(|successor| successor.id == id);
+        let is_behind = position < self.local.copies.outer().position && !prefers_stale(peers);
+        if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
+            self.ballot.vote = Vote::For(id);
+            self.report(Event::Voted(self.term(), id));
             // The candidate gets its time before this member competes with it.
             self.backoff_until = peers.now + peers.timing().election_timeout;
+        } else if is_behind && core::mem::replace(&mut self.refused_in, self.ballot.term) != self.term() {
+            self.report(Event::Refused(self.term(), id));
         }
     }
 
     pub(super) fn may_stand(&self, peers: &Peers) -> bool {
-        !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
+        let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
+counts && !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
     }
 
     /// The member that the last writer has named, until the election for the following term is over.
@@ -126,9 +143,7 @@ impl Domain {
                 index,
             ))
         });
-        let prefers_stale =
-            peers.is_mutant(Mutation::OpenBeforeCatchUp) && !peers.has_in_sync_sets();
-        let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale);
+        let preferred = rivals.filter(|rival| (*rival < own) != prefers_stale(peers));
         let stagger = timing.election_timeout / peers.config().members.len() as u32
             * preferred.clone().count() as u32;
         // A member of a higher priority may have just started, and be unable to stand for `down_after`.
@@ -156,7 +171,7 @@ impl Domain {
             .others()
             .filter_map(|index| self.status_of(peers, index));
         let others = others
-            .filter(|status| status.role != RoleName::Recovering)
+            .filter(|status| status.role != RoleName::Recovering && is_usable(peers, status))
             .map(|status| &status.copies);
         let copies = others
             .chain([&self.local.copies])
@@ -180,20 +195,26 @@ impl Domain {
         };
         let (term, own) = (self.term(), Vote::For(peers.own_id()));
         let vote_of = |index: usize| {
-            let ballot = &self.status_of(peers, index)?.ballot;
+            let ballot = &self.status_of(peers, index).filter(|status| is_usable(peers, status))?.ballot;
             (ballot.term == term || peers.is_mutant(Mutation::CountOldVotes)).then_some(ballot.vote)
         };
         let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
         if until <= peers.now || self.resignation.term >= term {
+let votes = supporters.count() + 1;
             // A random backoff keeps two candidates from splitting the vote again.
             let backoff = random % (peers.timing().election_timeout.as_nanos() as u64).max(1);
             (self.role, self.backoff_until) =
                 (Role::FOLLOWER, peers.now + Duration::from_nanos(backoff));
-            self.report(Event::Lost(term));
+            self.report(Event::Lost(term, votes));
         } else if self.is_term_durable() && peers.quorum().is_met(supporters) {
             self.role = Role::CatchingUp(CatchingUp::new(peers.now));
             self.lease.reset();
             self.report(Event::Won(term));
         }
     }
+}
+
+/// The best copy stands first and lacks nothing, so these mutants also let the worst one win.
+fn prefers_stale(peers: &Peers) -> bool {
+    !peers.has_in_sync_sets() && (peers.is_mutant(Mutation::VoteForBehind) || peers.is_mutant(Mutation::OpenBeforeCatchUp))
 }

@@ -207,7 +207,7 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
             }
             disown_foreign_copy(cx, scope);
         }
-        Event::Trusted(_) | Event::Voted(..) | Event::Won(_) => {
+        Event::Trusted(_) | Event::Voted(..) | Event::Refused(..) | Event::Won(_) => {
             tracing::debug!("Scope '{prefix}': {event:?}")
         }
         Event::Stood(term)
@@ -225,7 +225,7 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
         Event::Stood(term) => {
             tracing::info!("Standing for scope '{prefix}' in term {}", shown(term))
         }
-        Event::Lost(term) => tracing::info!(
+        Event::Lost(term, _) => tracing::info!(
             "Lost the election for scope '{prefix}' in term {}",
             shown(term)
         ),

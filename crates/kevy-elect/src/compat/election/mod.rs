@@ -24,7 +24,8 @@ mod voting;
 
 pub use handover::HandoverRefused;
 
-use crate::peer::Peer;
+use crate::Memory;
+use crate::compat::peer::Peer;
 use crate::{Config, Effect, Mutation, Report, Role, Timing};
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -41,14 +42,6 @@ use members::Resync;
 /// How many effects may wait for an owner that does not drain them. Beyond it messages are ignored as if they had been lost.
 pub const MAX_QUEUED_EFFECTS: usize = 256;
 
-/// What a member remembers when it starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Memory {
-    /// The ballot in its file.
-    Ballot(Ballot),
-    /// There is no file, or it cannot be read.
-    Lost,
-}
 
 /// One member's election.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

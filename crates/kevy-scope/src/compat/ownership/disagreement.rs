@@ -7,7 +7,7 @@ use super::Ownership;
 use super::copies::{Region, fold};
 use super::editing::inherited;
 use super::losses::raise;
-use crate::region::{covering, has_same_keys};
+use crate::compat::region::{covering, has_same_keys};
 use crate::{Mutation, ScopeIndex, ScopeTable};
 use alloc::vec::Vec;
 use kevy_proto::election::NodeId;

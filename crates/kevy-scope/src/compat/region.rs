@@ -34,6 +34,17 @@ pub(crate) fn has_same_keys(prefix: &Prefix, one: &[&Prefix], other: &[&Prefix])
     is_whole_in(one, other) && is_whole_in(other, one)
 }
 
+impl crate::ScopeTable {
+    /// The scope of the key `prefix`; for [`UNSCOPED`], that scope.
+    pub(crate) fn covering(&self, prefix: &Prefix) -> Option<crate::ScopeIndex> {
+        self.lookup(stem(prefix))
+    }
+
+    pub(crate) fn prefixes(&self) -> alloc::vec::Vec<&Prefix> {
+        self.iter().map(|(_, row)| &row.prefix).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,7 @@
 
 use super::Election;
 use crate::Role;
-use crate::peer::Precedence;
+use crate::compat::peer::Precedence;
 use kevy_proto::election::Positions;
 use kevy_proto::time::Instant;
 

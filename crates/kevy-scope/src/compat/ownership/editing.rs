@@ -5,7 +5,7 @@
 
 use super::copies::{Region, fold};
 use super::{Ownership, State};
-use crate::region::{covering, has_same_keys};
+use crate::compat::region::{covering, has_same_keys};
 use crate::table::nobody;
 use crate::{Mutation, ScopeIndex, ScopeTable};
 use alloc::vec::Vec;

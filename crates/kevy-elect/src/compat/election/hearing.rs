@@ -1,7 +1,7 @@
 //! Heartbeats: who is there, who leads, to whom this member is bound, and until when its own lease lasts.
 
 use super::Election;
-use crate::peer::Witness;
+use crate::compat::peer::Witness;
 use crate::{Effect, Leader, Mutation, Report, Role};
 use kevy_proto::election::{Ballot, Echo, Heartbeat, NodeId, Standing, Vote};
 use kevy_proto::lease::{Contact, Lease};

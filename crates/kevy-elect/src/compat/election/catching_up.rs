@@ -6,7 +6,7 @@
 //! when the others are down or time is up. With less than that it gives up, and another election finds another majority.
 
 use super::Election;
-use crate::role::{Catching, Reign};
+use crate::compat::role::{Catching, Reign};
 use crate::{Effect, Missing, Mutation, Report, Role};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -2,7 +2,7 @@
 
 use super::copies::Region;
 use super::{Ownership, TakeoverRefusal};
-use crate::region::covering;
+use crate::compat::region::covering;
 use crate::{Mutation, ScopeIndex, ScopeTable};
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{CopyState, Generation, Prefix, Term};

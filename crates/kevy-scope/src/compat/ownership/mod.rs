@@ -29,17 +29,16 @@ mod members;
 mod merging;
 mod posture;
 mod receiving;
-mod refusal;
 mod resignation;
 mod restoring;
 mod rules;
 mod succession;
 
 pub use giving::MoveStatus;
-pub use leaving::Exit;
+use crate::Memory;
 pub use merging::Fetch;
 pub use receiving::Ingest;
-pub use refusal::{MoveRefusal, TakeoverRefusal};
+use crate::refusal::{MoveRefusal, TakeoverRefusal};
 
 use crate::moving::{MoveSource, MoveTarget};
 use crate::{Config, Duties, Effect, Mutation, Report, ScopeIndex, View};
@@ -51,7 +50,7 @@ use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Heartbeats, Lease, Promise, Quorum};
 use kevy_proto::rounds::Rounds;
 use kevy_proto::scope::{
-    CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, ScopeState, Staged, Standing, Term,
+    CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, Staged, Standing, Term,
     Word,
 };
 use kevy_proto::time::Instant;
@@ -63,16 +62,6 @@ pub const MAX_QUEUED_EFFECTS: usize = 1024;
 /// How many rounds are remembered: those of more than `down_after`.
 const MAX_ROUNDS: usize = 128;
 
-/// What a member remembers when it starts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Memory {
-    /// What its file says; an empty memory if there is no file, but a readable ballot.
-    Known(ScopeMemory),
-    /// Neither is there, or the file cannot be read.
-    Lost,
-    /// What its file says, with what it knows of its copies.
-    Stored(ScopeState),
-}
 
 /// One member's part in who writes which scope.
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use super::Election;
 use crate::Report;
-use crate::peer::Precedence;
+use crate::compat::peer::Precedence;
 use kevy_proto::election::Message;
 use kevy_proto::time::Instant;
 

@@ -1,8 +1,8 @@
 //! Who stands, who votes for whom, and who has won.
 
 use super::Election;
-use crate::peer::Answer;
-use crate::role::Candidacy;
+use crate::compat::peer::Answer;
+use crate::compat::role::Candidacy;
 use crate::{Effect, Mutation, Report, Role};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;

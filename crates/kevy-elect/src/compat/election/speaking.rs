@@ -1,7 +1,7 @@
 //! What is said: made when it is sent, so that it is true then.
 
 use super::Election;
-use crate::peer::Answer;
+use crate::compat::peer::Answer;
 use crate::{Mutation, Role};
 use kevy_proto::election::{
     Accept, Envelope, Handover, Heartbeat, Message, NodeId, Offer, Positions, Refuse,

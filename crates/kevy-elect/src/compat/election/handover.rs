@@ -15,7 +15,7 @@
 //! everybody, and there is an election in which it takes part.
 
 use super::Election;
-use crate::role::Handing;
+use crate::compat::role::Handing;
 use crate::{Effect, Role};
 use core::time::Duration;
 use kevy_proto::election::{NodeId, Vote};

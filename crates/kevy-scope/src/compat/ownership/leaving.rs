@@ -2,23 +2,12 @@
 //!
 //! A member leaves only while one with a better copy stays, so the last one has every write.
 
+use crate::Exit;
 use super::bootstrap::generation_of;
 use super::{Heard, Ownership};
 use crate::ScopeIndex;
 use kevy_proto::election::{NodeId, Rank};
-use kevy_proto::scope::Term;
 
-/// How a member goes back to electing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Exit {
-    /// Without data: it resyncs from the primary.
-    Replica,
-    /// With the group's data, as of this term.
-    Primary(Term),
-    /// With the copy that it had before: the first scope was taken back before it could open.
-    Unchanged,
-}
 
 impl Ownership {
     /// Whether this member is to leave now. `electing` tells of a member that is heard without scopes: with the rank of its copy
