@@ -101,7 +101,7 @@ async fn names_to_move(
 ) -> Result<Vec<String>, DirectoryFault> {
     let step = |name: &str| match name {
         LAYOUT_FILE => Some(first.len() + 2),
-        _ if is_shard_file(name) => Some(first.len() + 1),
+        _ if is_shard_file(name) || is_spool_file(name) => Some(first.len() + 1),
         _ if name == CHECKPOINT_FILE || parse_commit(name).is_some() => Some(first.len()),
         _ => first.iter().position(|wanted| *wanted == name),
     };
@@ -109,6 +109,11 @@ async fn names_to_move(
     names.retain(|name| step(name).is_some());
     names.sort_by_key(|name| step(name));
     Ok(names)
+}
+
+/// Whether the file holds the full sync of a scope, to which a note of the log may refer.
+fn is_spool_file(name: &str) -> bool {
+    name.starts_with("scope-") && name.rsplit('.').next() == Some("sync")
 }
 
 /// The newest directory of this reason, if it lacks a layout and all of `names`.

@@ -12,6 +12,7 @@ mod backoff;
 mod endings;
 mod health;
 mod long_entries;
+mod noting;
 mod pinning;
 mod recovery;
 mod retention;
@@ -23,6 +24,7 @@ pub(crate) use recovery::push_closing;
 
 use super::checkpoint::CHECKPOINT_FILE;
 use super::manifest::{Files, Manifest};
+use super::notes::Notes;
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
 use super::snapshot::SnapshotWriter;
 use super::survey::Survey;
@@ -79,6 +81,7 @@ pub struct Journal {
     is_removing: bool,
     pin: pinning::Pin,
     retention: retention::Retention,
+    notes: Notes,
     /// What went wrong last, until something succeeds.
     fault: Option<DiskFault>,
     health: health::Health,
@@ -159,6 +162,7 @@ impl Journal {
             is_removing: false,
             pin: pinning::Pin::default(),
             retention: retention::Retention::default(),
+            notes: Notes::default(),
             fault: None,
             health: health::Health::default(),
             base_bytes,

@@ -33,6 +33,7 @@ mod loader;
 mod manifest;
 #[doc(hidden)]
 pub mod memory_disk;
+mod notes;
 mod operation;
 mod piece;
 mod pieces;

@@ -16,6 +16,7 @@ use super::counting::Counting;
 use super::expected::Expected;
 use super::load_fault::{LoadFault, LoadReason};
 use super::manifest::{Files, Manifest};
+use super::notes::Notes;
 use super::piece::{LoadProgress, Piece, TornTail};
 use super::pieces::Joiner;
 use super::prerequisites::{Ends, Rollbacks};
@@ -23,8 +24,8 @@ use super::survey::{Judgement, Survey, judge, short_ends, truncation};
 use bytes::{Buf, BytesMut};
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{
-    Entry, FileKind, Frame, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict, decode_frame,
-    judge_fault,
+    Entry, FileKind, Frame, Item, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
+    decode_frame, judge_fault,
 };
 use kevy_proto::replication::Position;
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,7 @@ pub struct Loader {
     /// What the state read so far is as replication counts it.
     counting: Counting,
     index: Index,
+    notes: Notes,
     snapshot_bytes: u64,
     /// How many keys the snapshot says it holds that was just loaded.
     snapshot_keys: Option<u64>,
@@ -124,6 +126,7 @@ impl Loader {
             run: 0,
             counting: Counting::default(),
             index: Index::default(),
+            notes: Notes::default(),
             snapshot_bytes: 0,
             snapshot_keys: None,
             read_bytes: 0,
@@ -184,7 +187,7 @@ impl Loader {
         self.skipped
             .extend(self.above.map(|above| (u64::MAX, above)));
         self.pass = Pass::Load;
-        self.counting = Counting::default();
+        (self.counting, self.notes) = Default::default();
         self.at = 0;
         self.reader = Reader::default();
         self.position = self.manifest.snapshot.map(|snapshot| snapshot.position);
@@ -290,6 +293,8 @@ impl Loader {
             self.snapshot_bytes = self.reader.offset;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
+        // A crash may have taken the entry of the last note. The next run begins another segment.
+        self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;
         if self.at == self.files.len() {
@@ -397,8 +402,12 @@ impl Loader {
             self.index_frame(frame.position);
         }
         let mut joiner = std::mem::take(&mut self.reader.joiner);
-        let read = joiner.read(frame.entries, |entry| {
-            self.read_entry(frame, kind, entry, apply);
+        let read = joiner.read_items(frame.entries, |item| {
+            match item {
+                Item::Entry(entry) => self.read_entry(frame, kind, &entry, apply),
+                Item::Note(note) if self.pass == Pass::Load => self.notes.take_note(note),
+                Item::Note(_) => self.survey.note_activity(),
+            }
             Ok(())
         });
         self.reader.joiner = joiner;

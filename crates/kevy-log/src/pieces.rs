@@ -3,7 +3,7 @@
 //! Pieces are written one behind the other into one file. A crash may leave the first of them; they count only with the last.
 
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{Entries, Entry, EntryFault, Piece, encode_frame, push_piece};
+use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, push_piece};
 
 /// How many bytes of entries a frame has at most, but for what a piece says of itself: far below what its length could tell, and
 /// what the system writes at once.
@@ -48,15 +48,27 @@ impl Joiner {
         entries: &[u8],
         mut take: impl FnMut(&Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        for entry in Entries::of(entries) {
-            let entry = entry?;
-            let Entry::Piece(piece) = &entry else {
-                take(&entry)?;
+        self.read_items(entries, |item| match item {
+            Item::Entry(entry) => take(&entry),
+            Item::Note(_) => Ok(()),
+        })
+    }
+
+    /// The same, with the notes.
+    pub(crate) fn read_items<E: From<EntryFault>>(
+        &mut self,
+        entries: &[u8],
+        mut take: impl FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for item in Entries::of(entries).items() {
+            let item = item?;
+            let Item::Entry(Entry::Piece(piece)) = &item else {
+                take(item)?;
                 continue;
             };
-            for entry in Entries::of(&self.join(piece).unwrap_or_default()) {
+            for item in Entries::of(&self.join(piece).unwrap_or_default()).items() {
                 // A piece of a piece is nothing that anybody takes.
-                take(&entry?)?;
+                take(item?)?;
             }
         }
         Ok(())

@@ -5,9 +5,10 @@ use super::frame_buffer::FrameBuffer;
 use super::operation::DiskAction;
 use super::pieces::{self, framed, in_frames};
 use bytes::Bytes;
+use kevy_proto::domain::Note;
 use kevy_proto::log::{
     FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun,
-    push_earlier_runs_settled, push_effects, push_encoded_effects, push_position,
+    push_earlier_runs_settled, push_effects, push_encoded_effects, push_note, push_position,
     push_snapshot_begin, push_snapshot_end,
 };
 use kevy_proto::replication::Position;
@@ -87,6 +88,10 @@ impl SnapshotWriter {
             is_busy: false,
             state: State::Open,
         }
+    }
+
+    pub(crate) fn push_note(&mut self, note: &Note) {
+        self.next_frame.append(|out| push_note(out, note));
     }
 
     /// Adds what rebuilds entries.

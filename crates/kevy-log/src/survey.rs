@@ -154,6 +154,11 @@ impl Survey {
         };
     }
 
+    /// The log goes on with a note, so it was not closed before that.
+    pub(crate) fn note_activity(&mut self) {
+        self.closing_entries = 0;
+    }
+
     /// The frames that follow are of `epoch`.
     pub fn note_epoch(&mut self, epoch: u64) {
         self.epoch = self.epoch.max(epoch);

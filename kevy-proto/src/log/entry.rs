@@ -1,8 +1,10 @@
 //! Entries: what one command, or one shard's part of a transaction, did.
 
+mod notes;
 mod request_list;
 mod requests;
 
+pub use notes::{Item, push_note};
 pub use request_list::RequestList;
 pub use requests::{Requests, push_request};
 
@@ -25,6 +27,7 @@ const SKIPPED: u8 = 8;
 const POSITION: u8 = 9;
 const REACHED: u8 = 10;
 const PIECE: u8 = 11;
+const NOTE: u8 = 12;
 
 /// One entry of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -443,8 +446,10 @@ impl<'a> Iterator for Entries<'a> {
     type Item = Result<Entry<'a>, EntryFault>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.rest.is_empty() {
-            return None;
+        while *self.rest.first()? == NOTE {
+            if let Err(fault) = self.next_item()? {
+                return Some(Err(fault));
+            }
         }
         let entry = self.take();
         if entry.is_err() {

@@ -38,6 +38,8 @@ pub use entry::{
     push_part, push_piece, push_position, push_reached, push_request, push_selected_effects,
     push_skipped, push_snapshot_begin, push_snapshot_end,
 };
+#[doc(hidden)]
+pub use entry::{Item, push_note};
 pub use frame::{
     FRAME_HEADER_BYTES, Frame, FrameCheck, FrameFault, Verdict, decode_frame, encode_frame,
     judge_fault,

@@ -4,8 +4,9 @@ use super::SeekPoint;
 use crate::pieces::Joiner;
 use crate::{DiskAction, DiskOperation, DiskResult, DiskTask, Journal};
 use bytes::{Buf, Bytes, BytesMut};
+use kevy_proto::domain::{Note, Position, Shape};
 use kevy_proto::log::{
-    Entries, Entry, FrameFault, SEGMENT_HEADER_BYTES, decode_frame, push_encoded_effects,
+    Entries, Entry, FrameFault, Item, SEGMENT_HEADER_BYTES, decode_frame, push_encoded_effects,
 };
 use kevy_proto::replication::MAX_ENTRY_BYTES;
 use std::error::Error;
@@ -19,6 +20,8 @@ pub struct BacklogReader {
     /// What has been read from there on.
     bytes: BytesMut,
     joiner: Joiner,
+    /// The note of the next entry.
+    records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
     /// Up to where in the log that file had whole frames.
@@ -46,6 +49,10 @@ impl BacklogReader {
         }
         let position = self.unread();
         let (segment, end) = index.segment_at(position)?;
+        if position == segment.start {
+            // A crash may have taken the entry of the last note.
+            self.records.clear();
+        }
         self.end = end.unwrap_or(journal.written());
         let length = self.end.saturating_sub(position).min(most_bytes as u64) as usize;
         if length == 0 {
@@ -71,6 +78,18 @@ impl BacklogReader {
         result: DiskResult,
         mut take: impl FnMut(u64, Bytes),
     ) -> Result<(), String> {
+        self.handle_noted(result, |offset, _, entry| take(offset, entry))
+    }
+
+    /// The same, with the records that each entry holds.
+    ///
+    /// # Errors
+    /// As for [`BacklogReader::handle`].
+    pub fn handle_noted(
+        &mut self,
+        result: DiskResult,
+        mut take: impl FnMut(u64, &[(Shape, Position)], Bytes),
+    ) -> Result<(), String> {
         let read = self.read_frames(result, &mut take);
         read.map_err(|fault| format!("{}: {fault}", self.asked.0))
     }
@@ -87,7 +106,7 @@ impl BacklogReader {
     fn read_frames(
         &mut self,
         result: DiskResult,
-        take: &mut impl FnMut(u64, Bytes),
+        take: &mut impl FnMut(u64, &[(Shape, Position)], Bytes),
     ) -> Result<(), Box<dyn Error>> {
         let piece = result?;
         if piece.len() != self.asked.1 {
@@ -101,10 +120,20 @@ impl BacklogReader {
                 Err(FrameFault::Short) if has_more => break,
                 frame => frame?,
             };
-            for entry in Entries::of(frame.entries) {
-                if let Some(payload) = self.payload_of(&entry?)? {
-                    take(self.next.offset, payload);
-                    self.next.offset = self.next.offset.saturating_add(1);
+            for item in Entries::of(frame.entries).items() {
+                match item? {
+                    Item::Note(Note::Records(records)) => self.records = records,
+                    Item::Note(_) => {}
+                    Item::Entry(entry) => {
+                        if let Some(payload) = self.payload_of(&entry)? {
+                            take(
+                                self.next.offset,
+                                &std::mem::take(&mut self.records),
+                                payload,
+                            );
+                            self.next.offset = self.next.offset.saturating_add(1);
+                        }
+                    }
                 }
             }
             self.next.position += frame.len_bytes() as u64;

@@ -1,5 +1,7 @@
 //! A journal with a backlog on a disk in memory, across snapshots, restarts and faults.
 
+mod notes;
+
 use crate::memory_disk::MemoryDisk;
 use crate::{
     BacklogReader, Checkpoint, Disk, DiskFault, FRAME_BYTES, Journal, Loader, Opener, RETRY_AFTER,

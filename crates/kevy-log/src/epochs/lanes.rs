@@ -200,6 +200,11 @@ impl Closed {
         HEAD_BYTES + self.stores().map(|of| of.bytes().len()).sum::<usize>()
     }
 
+    /// Whether [`Closed::take_long`] would succeed.
+    pub fn is_long(&self) -> bool {
+        matches!(&self.stores[..self.used], [only] if only.is_long())
+    }
+
     /// Takes the effects out if all of them lie in one buffer that can become a frame.
     pub fn take_long(&mut self) -> Option<RequestList> {
         match &mut self.stores[..self.used] {

@@ -130,6 +130,10 @@ impl Records {
         }
     }
 
+    pub(super) fn is_long(&self) -> bool {
+        self.long.is_some()
+    }
+
     /// Takes the effects out if they lie in a buffer that can become a frame.
     pub(super) fn take_long(&mut self) -> Option<RequestList> {
         let long = self.long.take()?;

@@ -33,10 +33,19 @@ impl Journal {
     /// Counts the entry with effects that is appended next.
     #[inline]
     pub fn count_entry(&mut self) {
+        // A reader of the backlog must not begin between an entry and its note.
+        if self.notes.pending.is_none() {
+            self.offer_seek_point();
+        }
+        self.notes.count_entry();
+        self.retention.index.count_entry();
+    }
+
+    #[inline]
+    pub(super) fn offer_seek_point(&mut self) {
         if self.retention.index.note_boundary(self.writer.end()) {
             self.writer.close_frame();
         }
-        self.retention.index.count_entry();
     }
 
     /// Where in the stream the end of the log is, if a backlog is kept and the history is known.

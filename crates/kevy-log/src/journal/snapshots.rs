@@ -4,6 +4,7 @@ use super::{Chore, Journal};
 use crate::manifest::{Manifest, SnapshotFile};
 use crate::operation::{DiskOperation, DiskTask};
 use crate::snapshot::SnapshotWriter;
+use kevy_proto::domain::Note;
 use kevy_proto::log::{FileKind, Requests};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::Args;
@@ -41,9 +42,11 @@ impl Journal {
         self.retention.snapshot_state = self.stream_position().cloned();
         // A server without a stream names no position, although its log may count one.
         let replicated = replicated.or(self.retention.snapshot_state.as_ref());
-        self.snapshot = Some(SnapshotWriter::new(
-            file, &header, &runs, settled, replicated,
-        ));
+        let mut snapshot = SnapshotWriter::new(file, &header, &runs, settled, replicated);
+        if let Some(copies) = self.copies() {
+            snapshot.push_note(&Note::All(copies.clone()));
+        }
+        self.snapshot = Some(snapshot);
     }
 
     /// Every transaction that the snapshot holds is durable on all shards: only then it may take the place of the log, which

@@ -2,10 +2,17 @@
 
 use super::{Loader, Pass, epoch_of};
 use crate::decisions::Decision;
+use kevy_proto::domain::Copies;
 use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, Requests};
 
 impl Loader {
+    /// What the notes of a member with scopes say about the keys that were loaded.
+    #[doc(hidden)]
+    pub fn copies(&self) -> Option<&Copies> {
+        self.notes.copies.as_ref()
+    }
+
     pub(super) fn read_entry(
         &mut self,
         frame: &Frame<'_>,
@@ -40,6 +47,9 @@ impl Loader {
         let is_skipped = in_log
             && (self.rollbacks.is_void(frame.position, entry) || self.is_skipped(frame, entry));
         self.index_entry(entry, in_log, is_skipped);
+        if in_log && matches!(entry, Entry::Effects(_) | Entry::Part(..)) {
+            self.notes.count_entry();
+        }
         match entry {
             Entry::Position(position) if !is_skipped => {
                 self.counting.restart(position);

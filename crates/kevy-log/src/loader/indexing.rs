@@ -36,7 +36,8 @@ impl Loader {
 
     /// The frame at `position` of the log is read next.
     pub(super) fn index_frame(&mut self, position: u64) {
-        if !self.reader.joiner.is_joining() && self.index.note_boundary(position) {
+        let is_within_entry = self.reader.joiner.is_joining() || self.notes.pending.is_some();
+        if !is_within_entry && self.index.note_boundary(position) {
             self.index.trim(position, None);
         }
     }

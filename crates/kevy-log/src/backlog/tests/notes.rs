@@ -1,0 +1,125 @@
+//! The notes of a member with scopes.
+
+use super::{NOW, Node, entry, position};
+use crate::memory_disk::MemoryDisk;
+use crate::{BacklogReader, Disk, at_once};
+use kevy_proto::domain::{Contents, Copies, History, Note, Position, Regions, Shape};
+
+const SHAPE: Shape = Shape(7);
+
+fn record(offset: u64) -> (Shape, Position) {
+    (
+        SHAPE,
+        Position {
+            term: 1,
+            offset,
+            branch: 9,
+        },
+    )
+}
+
+impl Node {
+    fn member() -> Self {
+        let mut node = Self::start(MemoryDisk::default());
+        node.journal.append_position(NOW, 1, &position(1, 0));
+        let contents = Contents::Whole(History::new(record(0).1, Vec::new()));
+        node.note(&Note::All(Copies(vec![(
+            SHAPE,
+            Regions::uniform(&"a:".into(), contents),
+        )])));
+        node
+    }
+
+    /// The note gets a frame of its own, as before a long entry.
+    fn note(&mut self, note: &Note) {
+        self.journal.append_note(NOW, 1, note);
+        self.drain();
+    }
+
+    fn write_record(&mut self, offset: u64) {
+        self.note(&Note::Records(vec![record(offset)]));
+        self.write(1);
+    }
+
+    fn last_record(&self) -> Option<u64> {
+        Some(
+            self.journal.copies()?.0[0]
+                .1
+                .only()?
+                .history()?
+                .position()
+                .offset,
+        )
+    }
+
+    fn records_from(&mut self, from: u64) -> Vec<Vec<(Shape, Position)>> {
+        let (mut reader, mut all) = (BacklogReader::default(), Vec::new());
+        while let Some(read) = reader.poll(&self.journal, from + all.len() as u64, 70) {
+            let result = at_once(self.disk.perform(&read.file, read.action));
+            let handled = reader.handle_noted(result, |offset, records, payload| {
+                assert_eq!(payload, entry(offset));
+                all.extend((offset >= from).then(|| records.to_vec()));
+            });
+            handled.unwrap();
+        }
+        all
+    }
+}
+
+#[test]
+fn positions_survive_snapshots_and_starts_without_writes() {
+    let mut node = Node::member();
+    for offset in 1..=3 {
+        node.write_record(offset);
+        node = node.restarted();
+        node.snapshot();
+        assert_eq!(node.restarted().last_record(), Some(offset));
+    }
+    let partial = Regions::uniform(&"a:".into(), Contents::Partial);
+    node.note(&Note::One(SHAPE, partial.clone()));
+    assert_eq!(
+        node.restarted().journal.copies(),
+        Some(&Copies(vec![(SHAPE, partial)]))
+    );
+}
+
+#[test]
+fn a_note_without_its_entry_does_not_cover_a_write_of_the_next_run() {
+    let mut node = Node::member();
+    node.write_record(1);
+    node.note(&Note::Records(vec![record(2)]));
+    node = node.restarted();
+    assert_eq!(node.last_record(), Some(1));
+    node.write(1);
+    assert_eq!(node.records_from(1), [vec![record(1)], vec![]]);
+    assert_eq!(node.restarted().journal.copies(), None);
+    node.snapshot();
+    assert_eq!(node.restarted().journal.copies(), None);
+}
+
+#[test]
+fn replaced_keys_have_no_position_once_their_snapshot_counts() {
+    let mut node = Node::member();
+    node.write_record(1);
+    node.journal.forget_copies();
+    assert_eq!(node.restarted().last_record(), Some(1));
+    node.snapshot();
+    assert_eq!(node.restarted().journal.copies(), None);
+}
+
+#[test]
+fn a_reader_gets_the_note_of_its_first_entry_at_every_seek_point() {
+    let mut node = Node::member();
+    for offset in 1..=60 {
+        node.write_record(offset);
+        if offset == 20 {
+            node.snapshot();
+        }
+    }
+    for mut node in [node.restarted(), node] {
+        for from in 1..=60 {
+            let expected: Vec<_> = (from..=60).map(|offset| vec![record(offset)]).collect();
+            assert_eq!(node.records_from(from), expected);
+        }
+    }
+}

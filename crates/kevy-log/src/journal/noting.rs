@@ -1,0 +1,27 @@
+//! The notes of a member with scopes.
+
+use super::Journal;
+use kevy_proto::domain::{Copies, Note};
+use kevy_proto::log::push_note;
+use kevy_proto::time::Instant;
+
+#[doc(hidden)]
+impl Journal {
+    /// Appends a note. The entry of a [`Note::Records`] must be [counted](Journal::count_entry) and appended next.
+    pub fn append_note(&mut self, now: Instant, epoch: u64, note: &Note) {
+        assert!(self.notes.pending.is_none(), "an entry follows its note");
+        self.offer_seek_point();
+        self.append(now, epoch, |out| push_note(out, note));
+        self.notes.take_note(note.clone());
+    }
+
+    /// What the notes say about the keys at the end of the log.
+    pub fn copies(&self) -> Option<&Copies> {
+        self.notes.copies.as_ref()
+    }
+
+    /// The keys were replaced without effects, so the next snapshot must not carry the notes along.
+    pub fn forget_copies(&mut self) {
+        self.notes.copies = None;
+    }
+}

@@ -1,0 +1,52 @@
+//! The notes of a member with scopes. They lie between the entries, and [`Entries`] skips them unless it is asked for items.
+
+use super::{Entries, Entry, EntryFault, NOTE};
+use crate::domain::{Note, Wire};
+use bytes::{Bytes, BytesMut};
+
+/// A note's length has a fixed size, so that the note is encoded in place.
+const LENGTH_BYTES: usize = 4;
+
+/// What a frame consists of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item<'a> {
+    /// An entry.
+    Entry(Entry<'a>),
+    /// A note.
+    Note(Note),
+}
+
+/// Appends a note.
+pub fn push_note(out: &mut BytesMut, note: &Note) {
+    out.extend_from_slice(&[NOTE]);
+    out.extend_from_slice(&[0; LENGTH_BYTES]);
+    let start = out.len();
+    note.put(out);
+    let length = (out.len() - start) as u32;
+    out[start - LENGTH_BYTES..start].copy_from_slice(&length.to_le_bytes());
+}
+
+impl<'a> Entries<'a> {
+    /// The entries and the notes, in order.
+    #[doc(hidden)]
+    pub fn items(mut self) -> impl Iterator<Item = Result<Item<'a>, EntryFault>> {
+        core::iter::from_fn(move || self.next_item())
+    }
+
+    #[inline]
+    pub(super) fn next_item(&mut self) -> Option<Result<Item<'a>, EntryFault>> {
+        if *self.rest.first()? != NOTE {
+            return Some(self.next()?.map(Item::Entry));
+        }
+        Some(self.note().map(Item::Note).ok_or(EntryFault::Malformed))
+    }
+
+    /// Takes a note. Nothing is left behind a malformed one.
+    fn note(&mut self) -> Option<Note> {
+        let (length, rest) = core::mem::take(&mut self.rest)[1..].split_first_chunk()?;
+        let (note, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let note = Note::from_bytes(Bytes::copy_from_slice(note))?;
+        self.rest = rest;
+        Some(note)
+    }
+}
