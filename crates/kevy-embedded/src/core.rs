@@ -246,13 +246,17 @@ impl Core {
     /// What was done so far under the locks counts, and more is to come. Gives what a reply has to wait for.
     pub(crate) fn settle_within(&self, held: &mut Held<'_>) -> Gate {
         let mut gate = Gate::default();
-        match (&self.log, self.writer.as_deref()) {
-            (Some(log), writer) => gate = log.append(held, writer),
-            (None, Some(writer)) if held.effect_bytes() > 0 => writer.append(held.entry()),
-            (None, _) => {}
-        }
-        if let Some(member) = &self.member {
-            member.record(held);
+        let (writer, member) = (self.writer.as_deref(), self.member.as_deref());
+        if let Some(log) = &self.log {
+            gate = log.append(held, writer, member);
+        } else if (writer.is_some() || member.is_some()) && held.effect_bytes() > 0 {
+            let entry = held.entry();
+            if let Some(member) = member {
+                member.feed(member.changed(held), |_| entry.clone());
+            }
+            if let Some(writer) = writer {
+                writer.append(entry);
+            }
         }
         held.shards().for_each(|(_, shard)| shard.effects.clear());
         gate

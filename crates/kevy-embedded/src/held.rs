@@ -42,6 +42,18 @@ impl<'a> Held<'a> {
         first: usize,
         others: impl Iterator<Item = usize>,
     ) -> KevyResult<Self> {
+        let held = Self::lock_even_if_closed(core, first, others)?;
+        // Who ends the store has waited for us, or we see that it did.
+        core.check_open()?;
+        Ok(held)
+    }
+
+    /// The same for the member, which hands its scopes over after the end.
+    pub(crate) fn lock_even_if_closed(
+        core: &'a Core,
+        first: usize,
+        others: impl Iterator<Item = usize>,
+    ) -> KevyResult<Self> {
         let lock = |index| {
             if let Some(log) = &core.log {
                 log.turnstile.pass(index);
@@ -54,8 +66,6 @@ impl<'a> Held<'a> {
         if is_broken {
             return Err(KevyError::Broken);
         }
-        // Who ends the store has waited for us, or we see that it did.
-        core.check_open()?;
         let mut held = Self {
             core,
             first,

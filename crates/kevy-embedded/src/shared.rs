@@ -96,12 +96,7 @@ impl Shared {
         let Some(log) = &self.core.log else {
             return Ok(());
         };
-        log.stop(
-            self.core
-                .member
-                .as_ref()
-                .is_some_and(|member| member.may_lack_writes()),
-        );
+        log.stop();
         join(&self.threads.workers);
         log.check_end()
     }

@@ -207,7 +207,8 @@ impl Shared {
         }
         if files.len() >= OPEN_FILES {
             // Segments and snapshots are numbered, so that the oldest come first; whoever uses one keeps it alive.
-            files.pop_first();
+            // A new file stays until its first sync, which must also make its name durable.
+            files.extract_if(.., |_, open| !open.is_new).next();
         }
         files.insert(Arc::clone(name), open.clone());
         Ok(open)

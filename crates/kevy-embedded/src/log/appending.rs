@@ -6,31 +6,50 @@
 
 use super::{Gate, HELD_BYTES, Log, State, time_of_frame};
 use crate::held::Held;
+use crate::member::Member;
 use crate::writer::Writer;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
+use kevy_log::Journal;
+use kevy_member::group::Changed;
+use kevy_proto::domain::Note;
 use kevy_proto::time::Now;
 use std::sync::MutexGuard;
 
 /// From this length on the effects of a call are not copied through a lane.
 const LONG_BYTES: usize = 64 * 1024;
 
+/// The member, if the store is one, and the scopes that an entry changes.
+type Scopes<'a> = Option<(&'a Member, Changed)>;
+
 impl Log {
-    /// Logs what was done under the locks in one entry, which `writer` gets too. Returns what the call has to wait for.
-    pub(crate) fn append(&self, held: &mut Held<'_>, writer: Option<&Writer>) -> Gate {
+    /// Logs what was done under the locks in one entry, which `writer` and `member` get too. Returns what the call has to wait for.
+    pub(crate) fn append(
+        &self,
+        held: &mut Held<'_>,
+        writer: Option<&Writer>,
+        member: Option<&Member>,
+    ) -> Gate {
         let (bytes, now) = (held.effect_bytes(), held.now);
         if bytes == 0 {
             return self.gate_without_effects(held);
         }
+        let scopes = member.map(|member| (member, member.changed(held)));
         let state = if let Some(writer) = writer {
             // Readers of the stream are promised an entry for each call, which the lanes would merge.
-            let entry = held.entry();
-            let state = self.append_alone(now, entry.len(), |out| out.extend_from_slice(&entry));
+            let (entry, mut state) = (held.entry(), self.lock());
+            append_entry(&mut state.journal, now, scopes, entry.len(), |out| {
+                out.extend_from_slice(&entry)
+            });
             writer.append_logged(entry, state.journal.end());
             state
         } else if bytes >= LONG_BYTES {
-            self.append_alone(now, held.entry_bytes(), |out| held.push_entry(out))
+            let mut state = self.lock();
+            append_entry(&mut state.journal, now, scopes, held.entry_bytes(), |out| {
+                held.push_entry(out)
+            });
+            state
         } else {
-            self.append_through_lane(held)
+            self.append_through_lane(held, scopes)
         };
         let end = state.journal.end();
         let gate = self.hand_to_kernel(state);
@@ -41,36 +60,63 @@ impl Log {
         gate
     }
 
-    fn append_alone(
-        &self,
-        now: Now,
-        bytes: usize,
-        push: impl FnOnce(&mut BytesMut),
-    ) -> MutexGuard<'_, State> {
-        let mut state = self.lock();
-        state.journal.reserve(bytes);
-        state
+    /// Appends a note of the member, which calls [`Log::write_appended`] at the end of its step.
+    pub(crate) fn append_note(&self, now: Now, note: &Note) {
+        self.lock()
             .journal
-            .append(now.monotonic, time_of_frame(now), push);
-        state
+            .append_note(now.monotonic, time_of_frame(now), note);
     }
 
-    fn append_through_lane(&self, held: &mut Held<'_>) -> MutexGuard<'_, State> {
+    /// The same for a record of a scope, which stands for the effects in `held`.
+    pub(crate) fn append_record(
+        &self,
+        held: &mut Held<'_>,
+        writer: Option<&Writer>,
+        note: &Note,
+        entry: &Bytes,
+    ) {
+        let journal = &mut self.lock().journal;
+        append_noted(journal, held.now, note, entry);
+        if let Some(writer) = writer {
+            writer.append_logged(entry.clone(), journal.end());
+        }
+        self.note_pending(held, journal.end());
+    }
+
+    /// A fault shows in the flush that follows.
+    pub(crate) fn write_appended(&self, writer: Option<&Writer>) {
+        self.hand_to_kernel(self.lock());
+        if let Some(writer) = writer {
+            writer.handle_log_progress();
+        }
+    }
+
+    fn append_through_lane(
+        &self,
+        held: &mut Held<'_>,
+        mut scopes: Scopes<'_>,
+    ) -> MutexGuard<'_, State> {
         let now = held.now;
         let (lane, staged) = held.stage();
-        let (epoch, _) = self.lanes.commit(lane, (staged, 0), |open| open, |()| {});
+        let note =
+            |noted: &mut Changed| scopes.iter().for_each(|(_, changed)| noted.merge(*changed));
+        let (epoch, _) = self.lanes.commit(lane, (staged, 0), |open| open, note);
         let mut state = self.lock();
         let State {
             journal, closed, ..
         } = &mut *state;
         if closed.epoch() < epoch {
-            let is_collected = self.lanes.collect(closed, |(), _| {});
+            let is_collected = self.lanes.collect(closed, |noted, _| {
+                if let Some((_, changed)) = &mut scopes {
+                    changed.merge(std::mem::take(noted));
+                }
+            });
             assert!(
                 is_collected && closed.epoch() == epoch,
                 "nothing pins an epoch"
             );
-            journal.append(now.monotonic, time_of_frame(now), |out| {
-                closed.push_entry(out);
+            append_entry(journal, now, scopes, closed.entry_bytes(), |out| {
+                closed.push_entry(out)
             });
             closed.clear();
         }
@@ -107,4 +153,36 @@ impl Log {
         self.wake_if_due(&mut state);
         gate
     }
+}
+
+/// Appends the entry that `push` encodes in at most so many `bytes`.
+fn append_entry(
+    journal: &mut Journal,
+    now: Now,
+    scopes: Scopes<'_>,
+    bytes: usize,
+    push: impl FnOnce(&mut BytesMut),
+) {
+    let Some((member, changed)) = scopes else {
+        return append_counted(journal, now, bytes, push);
+    };
+    let mut entry = BytesMut::with_capacity(bytes);
+    push(&mut entry);
+    member.feed(changed, |note| {
+        append_noted(journal, now, note, &entry);
+        entry.freeze()
+    });
+}
+
+fn append_noted(journal: &mut Journal, now: Now, note: &Note, entry: &[u8]) {
+    journal.append_note(now.monotonic, time_of_frame(now), note);
+    append_counted(journal, now, entry.len(), |out| {
+        out.extend_from_slice(entry)
+    });
+}
+
+fn append_counted(journal: &mut Journal, now: Now, bytes: usize, push: impl FnOnce(&mut BytesMut)) {
+    journal.count_entry();
+    journal.reserve(bytes);
+    journal.append(now.monotonic, time_of_frame(now), push);
 }

@@ -27,6 +27,8 @@ use crate::{KevyError, KevyResult};
 use kevy_log::epochs::{Closed, Lanes};
 use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{Journal, SyncPolicy};
+use kevy_member::group::Changed;
+use kevy_proto::domain::Copies;
 use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::{Instant, Now};
 use saving::{Snapshots, Turnstile};
@@ -42,7 +44,7 @@ const HELD_BYTES: u64 = 256 * 1024 * 1024;
 pub(crate) struct Log {
     pub(crate) directory: PathBuf,
     clock: Clock,
-    lanes: Lanes,
+    lanes: Lanes<Changed>,
     state: Mutex<State>,
     /// A disk operation of the worker has ended.
     progress: Condvar,
@@ -54,7 +56,7 @@ pub(crate) struct Log {
     libraries: Vec<RequestBuffer>,
     /// Calls wait until what they have written or read is durable.
     pub(crate) is_always: bool,
-    pub(crate) follows_clean_shutdown: bool,
+
     is_stopping: AtomicBool,
     pub(crate) report: OpenReport,
     _lock: DirectoryLock,
@@ -168,6 +170,11 @@ impl Log {
         self.wait(&Gate::until(self.request_sync()))
     }
 
+    /// What the notes of a member say about the keys.
+    pub(crate) fn copies(&self) -> Option<Copies> {
+        self.lock().journal.copies().cloned()
+    }
+
     /// Where the log ends now.
     pub(crate) fn end(&self) -> u64 {
         self.lock().journal.end()
@@ -199,9 +206,9 @@ impl Log {
     }
 
     /// Lets the worker make everything durable and end.
-    pub(crate) fn stop(&self, may_lack_writes: bool) {
+    pub(crate) fn stop(&self) {
         let mut state = self.lock();
-        state.journal.set_may_lack_writes(may_lack_writes);
+
         self.is_stopping.store(true, Ordering::SeqCst);
         self.poke(&mut state);
         self.progress.notify_all();

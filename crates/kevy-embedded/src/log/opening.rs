@@ -76,7 +76,7 @@ pub(crate) fn open(
     let mut loader = Loader::new(files.files, files.manifest);
     at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).map_err(unusable)?;
     let survey = loader.survey().clone();
-    let follows_clean_shutdown = survey.is_closed();
+
     loader.recover(&[survey]);
     let libraries = guarded(|| Ok(load(&mut disk, &mut loader, shards, now)))?.map_err(unusable)?;
     secure_tail(&mut disk, &mut loader, now)?;
@@ -103,7 +103,7 @@ pub(crate) fn open(
         libraries,
         is_always: config.appendfsync == crate::AppendFsync::Always,
         is_stopping: AtomicBool::new(false),
-        follows_clean_shutdown,
+
         report: report(&loader, shards),
         _lock: lock,
     };

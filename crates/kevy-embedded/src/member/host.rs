@@ -3,12 +3,13 @@
 use super::Member;
 use super::stores::Lent;
 use crate::core::{Core, lock};
+use crate::held::Held;
 use crate::listener::Listener;
-use crate::reach::Reach;
 use crate::socket::{self, EVENTS, Socket};
 use bytes::Bytes;
 use kevy_log::fs::FileDisk;
-use kevy_member::{Action, Durability, LinkId, Member as Machine};
+use kevy_member::group::Member as Machine;
+use kevy_member::{Action, Durability, LinkId};
 use kevy_proto::time::Instant;
 use mio::net::TcpStream;
 use mio::{Events, Poll, Token};
@@ -23,7 +24,7 @@ pub(super) const WAKER: Token = Token(usize::MAX - 1);
 const LISTENER: Token = Token(usize::MAX - 2);
 /// How much of each connection a turn reads.
 const READ_BYTES: usize = 256 * 1024;
-/// How long the end waits for followers to take what was written.
+/// How long the end waits for followers to take what was written, and then for successors.
 const END_PATIENCE: Duration = Duration::from_secs(1);
 /// How often the log is looked at while a follower waits for a sync.
 const SYNC_POLL: Duration = Duration::from_millis(1);
@@ -64,16 +65,24 @@ impl Host {
 
     /// Takes part in the cluster until the store ends.
     pub(super) fn run(mut self, member: &Member, core: &Core) {
-        let (mut events, mut ends_at) = (Events::with_capacity(EVENTS), None);
+        let mut events = Events::with_capacity(EVENTS);
+        let (mut ending_since, mut resigns_since) = (None, None);
         loop {
             let mut machine = lock(&member.machine);
-            let wait = self.turn(&mut machine, member, core);
+            let mut wait = self.turn(&mut machine, member, core);
             let now = core.clock.monotonic();
-            if member.is_stopping.load(Ordering::SeqCst)
-                && (!machine.is_follower_behind()
-                    || *ends_at.get_or_insert(now + END_PATIENCE) <= now)
-            {
-                break;
+            if member.is_stopping.load(Ordering::SeqCst) {
+                let began = *ending_since.get_or_insert(now);
+                let is_behind = machine.is_follower_behind() && now < began + END_PATIENCE;
+                if !is_behind {
+                    machine.resign(now);
+                    if !machine.awaits_successor()
+                        || *resigns_since.get_or_insert(now) + END_PATIENCE <= now
+                    {
+                        break;
+                    }
+                }
+                wait = wait.min(SYNC_POLL);
             }
             drop(machine);
             if let Err(error) = socket::wait(&mut self.poll, &mut events, Some(wait)) {
@@ -111,10 +120,7 @@ impl Host {
             .for_each(|scope| machine.handle_first_write(scope, now()));
         let may_write = core.log.as_ref().is_none_or(|log| log.takes_more());
         machine.set_sick(core.log.as_ref().is_some_and(|log| log.poll_sickness()));
-        let mut can_work = core.check_open().is_ok();
-        if can_work && machine.has_work(may_write) {
-            can_work = work(machine, core, may_write);
-        }
+        let can_work = !machine.has_work(may_write) || work(machine, core, may_write);
         let is_durable = |awaited: u64| core.log.as_ref().is_none_or(|log| log.synced() >= awaited);
         for (kind, number, _) in self
             .flushes
@@ -128,7 +134,7 @@ impl Host {
             is_due |= self.carry_out(machine, member, core, action);
         }
         is_due |= self.for_each_link(machine, |machine, id, link, _| link.send(machine, id));
-        while let Some(operation) = machine.poll_disk(now()) {
+        while let Some(operation) = machine.poll_disk(now(), None) {
             let disk = self.disk.as_mut();
             let result = disk.map_or(Ok(Bytes::new()), |disk| {
                 disk.act(&operation.file, operation.action)
@@ -243,11 +249,14 @@ impl Host {
 
 /// Lets the machine take one step. False if the shards cannot be used.
 fn work(machine: &mut Machine, core: &Core, may_write: bool) -> bool {
-    let Ok(held) = core.hold(&Reach::Each) else {
+    let Ok(held) = Held::lock_even_if_closed(core, 0, 1..core.shards.len()) else {
         return false;
     };
     let (now, mut lent) = (held.now, Lent { core, held });
     machine.work(&mut lent, may_write, now);
+    if let Some(log) = &core.log {
+        log.write_appended(core.writer.as_deref());
+    }
     let has_changed = lent.held.has_changed();
     drop(lent);
     if has_changed {

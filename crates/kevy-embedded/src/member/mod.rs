@@ -14,13 +14,16 @@ use crate::listener::Listener;
 use crate::log::Log;
 use crate::scopes::Scopes;
 use crate::{KevyError, KevyResult};
+use bytes::Bytes;
 use host::Host;
 use kevy_engine::Command;
 use kevy_log::fs::FileDisk;
-use kevy_member::{Feeds, MemberConfig, Policy, Recorder, Refusal, Router, Written, read_scopes};
+use kevy_member::group::{Changed, Feeds, Member as Machine, Recovered};
+use kevy_member::{MemberConfig, Policy, Refusal, Router, read_scopes};
+use kevy_proto::domain::Note;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Duties, Handback, Memory, Mutation, ScopeIndex, Timing, View};
+use kevy_scope::{Duties, Handback, Mutation, ScopeIndex, Timing, View};
 use mio::{Poll, Waker};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock};
@@ -35,7 +38,7 @@ pub(crate) struct Member {
     pub(crate) router: Arc<Router>,
     feeds: Arc<Feeds>,
     policy: Policy,
-    machine: Mutex<kevy_member::Member>,
+    machine: Mutex<Machine>,
     standing: RwLock<Standing>,
     requests: Mutex<Requests>,
     /// Goes with `requests`: the view has changed, followers have acknowledged, or a move has ended.
@@ -75,7 +78,7 @@ fn former_peers(directory: &std::path::Path) -> String {
 }
 
 impl Member {
-    /// Reads `scopes.meta`, and listens for the other members.
+    /// Checks the format of `scopes.meta`, and listens for the other members.
     pub(crate) fn open(
         config: &Config,
         scopes: Scopes,
@@ -97,10 +100,10 @@ impl Member {
                     "'{entry}' in with_follow is not a prefix in scopes"
                 ))
             })?;
-        let memory = directory.map_or(Ok(Memory::Lost), |directory| {
+        if let Some(directory) = directory {
             kevy_log::at_once(read_scopes(&mut FileDisk::new(directory)))
-        });
-        let memory = memory.map_err(|fault| KevyError::Data(fault.to_string()))?;
+                .map_err(|fault| KevyError::Data(fault.to_string()))?;
+        }
         let host = config.elect_bind.as_deref().unwrap_or(&own.host);
         let address = format!("{host}:{}", if base == 0 { own.elect_port } else { base });
         let listener = Listener::bind(&address).map_err(|error| {
@@ -122,12 +125,11 @@ impl Member {
         let policy = policy(config);
         let feeds = Arc::new(Feeds::new(router.table().clone()));
         let shared = (Arc::clone(&router), Arc::clone(&feeds));
-        let mut machine =
-            kevy_member::Member::new(shared, (settings, policy), memory, random(), now)
-                .with_group_id();
-        if log.is_some_and(|log| log.follows_clean_shutdown) {
-            machine = machine.with_intact_log();
-        }
+        let recovered = Recovered {
+            copies: log.and_then(Log::copies),
+            ..Recovered::default()
+        };
+        let machine = Machine::new(shared, (settings, policy), recovered, random(), now);
         Ok(Self {
             machine: Mutex::new(machine),
             standing: RwLock::new(Standing {
@@ -154,14 +156,10 @@ impl Member {
         Ok(thread.spawn(move || host.run(&member, &core))?)
     }
 
-    /// Lets followers have what was written, and ends the thread. Nothing is written any more.
+    /// Lets followers have what was written, hands the scopes over, and ends the thread. Nothing is written any more.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::SeqCst);
         self.wake();
-    }
-
-    pub(crate) fn may_lack_writes(&self) -> bool {
-        lock(&self.machine).may_lack_writes()
     }
 
     fn wake(&self) {
@@ -244,16 +242,22 @@ impl Member {
         }
     }
 
-    /// Passes what was done under the locks on to the followers.
-    pub(crate) fn record(&self, held: &mut Held<'_>) {
-        let mut recorder = Recorder::default();
+    /// The scopes of what was done under the locks.
+    pub(crate) fn changed(&self, held: &mut Held<'_>) -> Changed {
+        let mut changed = Changed::default();
         for (_, shard) in held.shards() {
             shard
                 .effects
                 .iter()
-                .for_each(|effect| recorder.stage(&self.feeds, effect));
+                .for_each(|effect| self.feeds.note(effect, &mut changed));
         }
-        if recorder.commit(&self.feeds, &mut Written::default()) {
+        changed
+    }
+
+    /// Passes the entry that `append` logs behind its note on to the followers.
+    pub(crate) fn feed(&self, changed: Changed, append: impl FnOnce(&Note) -> Bytes) {
+        let (_, wakes) = self.feeds.log(changed, |note| (append(note), None));
+        if wakes {
             self.wake();
         }
     }

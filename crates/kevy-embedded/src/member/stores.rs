@@ -3,8 +3,10 @@
 use crate::core::Core;
 use crate::held::Held;
 use crate::shard::Shard;
+use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
+use kevy_proto::domain::Note;
 
 /// All shards, locked: their order does not allow taking them one by one.
 pub(super) struct Lent<'a> {
@@ -53,5 +55,30 @@ impl kevy_member::Stores for Lent<'_> {
                 .held
                 .shards()
                 .all(|(_, shard)| shard.keyspace.used_bytes() as u64 <= limit)
+    }
+}
+
+impl kevy_member::group::Host for Lent<'_> {
+    /// A call keeps its shards until its effects are logged.
+    fn log_commits(&mut self) -> bool {
+        true
+    }
+
+    fn log_note(&mut self, note: &Note) {
+        if let Some(log) = &self.core.log {
+            log.append_note(self.held.now, note);
+        }
+    }
+
+    fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64> {
+        match (&self.core.log, self.core.writer.as_deref()) {
+            (Some(log), writer) => log.append_record(&mut self.held, writer, note, entry),
+            (None, Some(writer)) => writer.append(entry.clone()),
+            (None, None) => {}
+        }
+        self.held
+            .shards()
+            .for_each(|(_, shard)| shard.effects.clear());
+        None
     }
 }

@@ -72,6 +72,16 @@ impl Keyspace {
         all.with(foreign, usize::saturating_sub)
     }
 
+    /// The bytes of the keys under one prefix of the foreign keys, or 0 while they are not foreign.
+    #[doc(hidden)]
+    pub fn foreign_bytes_under(&mut self, prefix: &[u8]) -> usize {
+        let at = self.foreign.position(prefix);
+        self.settle_shares(at);
+        let shares = self.shares.as_ref();
+        let shares = shares.filter(|_| self.foreign.is_foreign_at(at));
+        shares.map_or(0, |shares| shares.by_prefix[at].bytes)
+    }
+
     #[inline]
     fn total_usage(&self) -> Usage {
         Usage {

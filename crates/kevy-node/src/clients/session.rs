@@ -206,6 +206,13 @@ pub(crate) enum State {
 }
 
 impl Session {
+    /// The scopes whose followers `WAIT` counts.
+    pub(crate) fn all_written_scopes(&self) -> ScopeSet {
+        let mut scopes = self.written_scopes;
+        scopes.add(self.dependencies.scopes());
+        scopes
+    }
+
     /// Puts requests that it has waited for in vain before its input. False if it has ended meanwhile.
     pub(crate) fn put_back(&mut self, requests: &[u8]) -> bool {
         let waits = self.state == State::Blocked;

@@ -5,6 +5,7 @@ use super::log::Log;
 use super::shared_log::LogGuard;
 use crate::base::Env;
 use kevy_log::{DiskFault, Journal};
+use kevy_proto::domain::Note;
 use kevy_proto::replication::Position;
 
 impl Log {
@@ -16,6 +17,21 @@ impl Log {
     pub(crate) fn append_position(&mut self, env: &Env, position: &Position) {
         self.journal
             .append_position(env.now().monotonic, Self::time_of_frame(env), position);
+    }
+
+    pub(crate) fn append_note(&mut self, env: &Env, note: &Note) {
+        self.journal
+            .append_note(env.now().monotonic, Self::time_of_frame(env), note);
+    }
+
+    /// As [`Journal::forget_copies`].
+    pub(crate) fn forget_copies(&mut self) {
+        self.journal.forget_copies();
+    }
+
+    /// The offset of the last entry, if a backlog is kept.
+    pub(super) fn backlog_offset(&self) -> Option<u64> {
+        Some(self.journal.stream_position()?.offset)
     }
 
     /// How many entries the stream has not taken yet.

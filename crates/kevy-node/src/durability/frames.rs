@@ -10,7 +10,9 @@ use crate::store::{Stores, UnstableKeys};
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::epochs::Closed;
-use kevy_member::Written;
+use kevy_member::group::{Changed, Written};
+use kevy_proto::domain::Note;
+use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entries, Entry, Requests, push_encoded_effects};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -110,12 +112,12 @@ impl Log {
             && (stores.lanes().has_commits() || self.unsettled.logged < self.unsettled.forced)
         {
             let mut closed = self.unsettled.spare.pop().unwrap_or_default();
-            let mut written = Written::default();
-            if !stores.collect(&mut closed, &mut written) {
+            let mut changed = Changed::default();
+            if !stores.collect(&mut closed, &mut changed) {
                 self.unsettled.spare.push(closed);
                 return false;
             }
-            self.log_closed(env, closed, written);
+            self.log_closed(env, stores, closed, changed);
         }
         true
     }
@@ -125,23 +127,25 @@ impl Log {
         self.unsettled.logged >= epoch || !stores.lanes().has_commits()
     }
 
-    fn log_closed(&mut self, env: &Env, mut closed: Closed, written: Written) {
+    fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, changed: Changed) {
         let epoch = closed.epoch();
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
             Changes::default()
         };
-        if let Some(long) = closed.take_long() {
-            self.journal.count_entry();
-            let entry = self.journal.append_long(Self::time_of_frame(env), long);
-            changes.entries.push(entry.clone());
+        if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
+            let mut entry = Bytes::new();
+            let (written, wakes) = feeds.log(changed, |note| {
+                self.append_note(env, note);
+                entry = self.append_closed(env, &mut closed, &mut changes);
+                (entry.clone(), self.backlog_offset())
+            });
+            self.wakes_member |= wakes;
             self.stream(env, entry, written);
-        } else if self.is_streamed && !closed.is_empty() {
-            let mut entry = BytesMut::with_capacity(closed.entry_bytes());
-            closed.push_entry(&mut entry);
-            self.append_entry(env, &entry);
-            self.stream(env, entry.freeze(), written);
+        } else if (self.is_streamed || closed.is_long()) && !closed.is_empty() {
+            let entry = self.append_closed(env, &mut closed, &mut changes);
+            self.stream(env, entry, Written::default());
         } else if !closed.is_empty() {
             self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
@@ -160,6 +164,20 @@ impl Log {
                 Some(_) | None => unsettled.ages.push_back((now, end)),
             }
         }
+    }
+
+    /// Appends the effects of an epoch, and returns their entry.
+    fn append_closed(&mut self, env: &Env, closed: &mut Closed, changes: &mut Changes) -> Bytes {
+        if let Some(long) = closed.take_long() {
+            self.journal.count_entry();
+            let entry = self.journal.append_long(Self::time_of_frame(env), long);
+            changes.entries.push(entry.clone());
+            return entry;
+        }
+        let mut entry = BytesMut::with_capacity(closed.entry_bytes());
+        closed.push_entry(&mut entry);
+        self.append_entry(env, &entry);
+        entry.freeze()
     }
 
     /// Counts an entry with effects of so many bytes, and makes room for it.
@@ -209,6 +227,22 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
+    /// Logs a record of a scope as it is. Returns the epoch that its readers wait for, and its offset in the backlog.
+    pub(crate) fn log_record(
+        &mut self,
+        env: &Env,
+        stores: &Stores,
+        note: &Note,
+        entry: &Bytes,
+    ) -> (u64, Option<u64>) {
+        self.append_note(env, note);
+        self.append_entry(env, entry);
+        let offset = self.backlog_offset();
+        self.stream(env, entry.clone(), Written::default());
+        self.unsettled.direct.entries.push(entry.clone());
+        (self.close_with_direct(env, stores), offset)
+    }
+
     fn close_with_direct(&mut self, env: &Env, stores: &Stores) -> u64 {
         self.unsettled.forced = stores.lanes().open();
         self.collect(env, stores);
@@ -241,6 +275,9 @@ impl Log {
 
     /// Moves the watermark as far as the log and the replicas allow, and wakes the shards that wait for it.
     pub(crate) fn settle(&mut self, env: &mut Env, stores: &Stores) {
+        if std::mem::take(&mut self.wakes_member) {
+            env.wake(ShardId(0));
+        }
         let stable = self.stable();
         while self
             .unsettled

@@ -38,7 +38,7 @@ pub(crate) struct Log {
     /// The data is loaded.
     pub(super) is_serving: bool,
     /// The log ended with a clean shutdown before this run.
-    pub(crate) follows_clean_shutdown: bool,
+    pub(super) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
     /// What the election was last told of the disk.
@@ -47,6 +47,8 @@ pub(crate) struct Log {
     pub(super) is_streamed: bool,
     /// A replica is to get the next entry at once, so shard 0 is woken for every frame.
     pub(super) has_readers: bool,
+    /// The member on shard 0 has to be woken for new records.
+    pub(super) wakes_member: bool,
     /// The offset of the last entry in the stream.
     pub(super) stream_offset: u64,
     /// Entries that replication has not taken yet.
@@ -81,6 +83,7 @@ impl Log {
             is_sick: false,
             is_streamed: false,
             has_readers: false,
+            wakes_member: false,
             stream_offset: 0,
             appended: VecDeque::new(),
             appended_bytes: 0,
@@ -94,13 +97,6 @@ impl Log {
     #[inline]
     pub(super) fn time_of_frame(env: &Env) -> u64 {
         env.now().unix.0.max(0).cast_unsigned()
-    }
-
-    /// `may_lack_writes`: what this node's member of a group with scopes says, once it runs.
-    pub(crate) fn note_member_at_shutdown(&mut self, env: &Env, may_lack_writes: Option<bool>) {
-        let at_start = env.settings().has_scopes() && !self.follows_clean_shutdown;
-        self.journal
-            .set_may_lack_writes(may_lack_writes.unwrap_or(at_start));
     }
 
     /// Changes when the log is synced.

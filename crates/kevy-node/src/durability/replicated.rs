@@ -7,7 +7,7 @@
 use super::log::Log;
 use crate::base::{Env, Lease, Mutation};
 use crate::store::Stores;
-use kevy_member::{Feeds, Written};
+use kevy_member::group::{Feeds, Written};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 

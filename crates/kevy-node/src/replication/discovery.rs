@@ -6,7 +6,6 @@ use super::upstream::Upstream;
 use super::{Replication, Role};
 use crate::base::{Env, Followed, Mutation};
 use bytes::Bytes;
-use kevy_elect::{Election, Member};
 use kevy_log::{DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::{
@@ -78,35 +77,16 @@ impl Discovery {
 
 impl Replication {
     /// On a member: keeps what outside replicas are told up to date. Once a turn, before anything is sent.
-    pub(crate) fn describe_members(&mut self, env: &Env, election: &Election) {
+    pub(crate) fn describe_members(&mut self, env: &Env, has_lease: bool, describe: impl FnOnce() -> Members) {
         let now = env.now().monotonic;
-        let leads = election.may_acknowledge(now) && !self.is_replica();
+        let leads = has_lease && !self.is_replica();
         let discovery = &mut self.discovery;
         if now < discovery.refresh_at && leads == discovery.leads {
             return;
         }
         (discovery.refresh_at, discovery.leads) = (now + REFRESH_INTERVAL, leads);
-        let config = election.config();
-        let table = config.membership.members().iter();
-        let table: Vec<_> = table.filter(|of| election.is_eligible(&of.id)).collect();
-        let address_of = |member: &Member| {
-            let is_own = member.id == config.membership.own().id;
-            let own_port = config.stream_port.filter(|_| is_own);
-            Some(Address {
-                host: member.host.trim_matches(['[', ']']).into(),
-                port: own_port.or_else(|| election.stream_port(&member.id))?,
-            })
-        };
-        let primary = election.primary();
-        let primary = table
-            .iter()
-            .copied()
-            .find(|member| Some(member.id) == primary);
-        let mut members = Members::default();
-        (members.epoch, members.leads) = (election.epoch(), leads);
-        members.speaker = env.identity();
-        members.primary = primary.and_then(address_of);
-        members.addresses = table.into_iter().filter_map(address_of).collect();
+let mut members = describe();
+(members.leads, members.speaker) = (leads, env.identity());
         self.source.set_members(members);
     }
 

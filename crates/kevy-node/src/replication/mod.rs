@@ -59,7 +59,7 @@ pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
-pub(crate) use waits::{Progress, Waits};
+pub(crate) use waits::{FollowerWait, Progress, Waits};
 
 use crate::base::Env;
 use crate::clients::Clients;

@@ -4,8 +4,9 @@ use super::config::new_sink;
 use super::events::Event;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
-use super::{Context, Following, NodeMessage, Replication, Role, SharedStreams};
+use super::{Context, Following, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
+use kevy_proto::domain;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
@@ -107,16 +108,33 @@ impl Replication {
         primary
     }
 
-    /// Tells the scopes the position, with epoch 0 unless an elected primary wrote the last entry: only its branch begins an epoch.
-    pub(crate) fn tell_elected_position(&mut self) {
-        let (history, mut position) = (self.source.history(), self.shard_position());
-        let mut branches = history.branches().iter();
-        if branches.find(|of| of.epoch == position.epoch)
-            != history.branch_of_entry(position.offset)
+    /// The history for a group with scopes, if an elected primary wrote the last entry: only its branch begins an epoch.
+    pub(crate) fn elected_history(&self) -> Option<domain::History> {
+        let (history, last) = (self.source.history(), self.shard_position());
+        let branches = history.branches();
+        if last.epoch == Epoch(0)
+            || branches.iter().find(|of| of.epoch == last.epoch)
+                != history.branch_of_entry(last.offset)
         {
-            position.epoch = Epoch(0);
+            return None;
         }
-        self.tell_node(NodeMessage::Started(position, false));
+        let offsets = branches
+            .iter()
+            .skip(1)
+            .map(|next| next.start)
+            .chain([last.offset]);
+        let written = branches
+            .iter()
+            .zip(offsets)
+            .filter(|(branch, end)| branch.start < *end);
+        let mut ends: Vec<_> = written
+            .map(|(branch, offset)| domain::Position {
+                term: branch.epoch.0,
+                offset,
+                branch: ((branch.id.0 ^ branch.id.0 >> 64) as u64).max(1),
+            })
+            .collect();
+        Some(domain::History::new(ends.pop()?, ends))
     }
 
     /// Begins to follow a primary, once there is one: `recovered` is what there is; `is_doubtful` if that is not known although

@@ -5,8 +5,8 @@
 use super::{Replication, Role};
 use crate::base::{Caller, Env, Reply};
 use crate::durability::Log;
-use crate::store::Stores;
-use kevy_member::Written;
+use crate::store::{ScopeSet, Stores};
+use kevy_member::group::Written;
 use kevy_proto::replication::HistoryId;
 use kevy_proto::time::Instant;
 use std::fmt;
@@ -25,6 +25,44 @@ pub enum ReplicaQuestion {
     },
     /// This node has applied what a token tells (`REPL.WAIT`).
     Reached(Token),
+}
+
+/// `WAIT` or `WAITAOF` on a member with scopes, where the followers of `scopes` count as replicas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FollowerWait {
+    replicas: usize,
+    /// For `WAITAOF`: whether the own log counts too.
+    here: Option<bool>,
+    pub(crate) scopes: ScopeSet,
+    pub(crate) until: Option<Instant>,
+}
+
+impl FollowerWait {
+    pub(crate) fn new(
+        question: &ReplicaQuestion,
+        scopes: ScopeSet,
+        until: Option<Instant>,
+    ) -> Option<Self> {
+        let (replicas, here) = match *question {
+            ReplicaQuestion::Applied(replicas) => (replicas, None),
+            ReplicaQuestion::Durable { here, replicas } => (replicas, Some(here)),
+            ReplicaQuestion::Reached(_) => return None,
+        };
+        Some(Self {
+            replicas,
+            here,
+            scopes,
+            until,
+        })
+    }
+
+    pub(crate) fn question(self) -> ReplicaQuestion {
+        let replicas = self.replicas;
+        self.here
+            .map_or(ReplicaQuestion::Applied(replicas), |here| {
+                ReplicaQuestion::Durable { here, replicas }
+            })
+    }
 }
 
 /// Where a primary was: `REPL.TOKEN` tells it, `REPL.WAIT` takes it.
@@ -121,28 +159,34 @@ impl ReplicaQuestion {
     }
 }
 
-impl Awaited {
+impl ReplicaWait {
+    fn followers(&self, progress: Progress<'_>, durably: bool) -> usize {
+        let feeds = progress.stores.feeds();
+        feeds.map_or(0, |feeds| feeds.followers_with(&self.written, durably))
+    }
+
     /// What has come of it so far.
     fn reply(&self, progress: Progress<'_>) -> Reply {
         let (replication, log) = (progress.replication, progress.log);
         let source = replication.map(|replication| &replication.source);
-        match *self {
-            Self::Applied { offset, .. } => {
+        match self.awaited {
+            Awaited::Applied { offset, .. } => {
                 let names = source
                     .into_iter()
                     .flat_map(|source| source.acknowledging(offset));
-                Reply::Words(names.map(|name| name.as_bytes().to_vec()).collect())
+                Reply::Counts(vec![names.count() + self.followers(progress, false)])
             }
-            Self::Durable {
+            Awaited::Durable {
                 offset, position, ..
             } => {
                 let is_durable = log.is_some_and(|log| log.stable() >= position);
                 Reply::Counts(vec![
                     is_durable.into(),
-                    source.map_or(0, |source| source.durable_on(offset)),
+                    source.map_or(0, |source| source.durable_on(offset))
+                        + self.followers(progress, true),
                 ])
             }
-            Self::Reached { branch, offset } => {
+            Awaited::Reached { branch, offset } => {
                 let reached =
                     replication.and_then(|replication| replication.has_reached(branch, offset));
                 if reached == Some(true) {
@@ -219,7 +263,7 @@ impl Waits {
     /// Ends a wait before its time. Returns its reply.
     pub(crate) fn stop(&mut self, caller: Caller, progress: Progress<'_>) -> Option<Reply> {
         let at = self.0.iter().position(|wait| wait.caller == caller)?;
-        Some(self.0.swap_remove(at).awaited.reply(progress))
+        Some(self.0.swap_remove(at).reply(progress))
     }
 
     /// Ends the waits that are over, and returns their replies.
@@ -230,17 +274,16 @@ impl Waits {
         };
         let over: Vec<_> = self.0.extract_if(.., is_over).collect();
         over.iter()
-            .map(|wait| (wait.caller, wait.awaited.reply(progress)))
+            .map(|wait| (wait.caller, wait.reply(progress)))
             .collect()
     }
 }
 
 impl ReplicaWait {
     fn is_reached(&self, progress: Progress<'_>) -> bool {
-        let (replication, log, feeds) =
-            (progress.replication, progress.log, progress.stores.feeds());
+        let (replication, log) = (progress.replication, progress.log);
         let source = replication.map(|replication| &replication.source);
-        let followers = |durably| feeds.map_or(0, |of| of.followers_with(&self.written, durably));
+        let followers = |durably| self.followers(progress, durably);
         match self.awaited {
             Awaited::Applied { replicas, offset } => {
                 source.map_or(0, |of| of.acknowledged_by(offset)) + followers(false) >= replicas

@@ -3,12 +3,13 @@
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
 use crate::base::{Caller, Env, NodeEvent, Slot};
+use crate::durability::Durability;
 use crate::group::own_announcement;
 use kevy_log::DiskOperation;
-use kevy_member::{Action, LinkId, Member, MemberConfig, Notice, Policy};
-use kevy_proto::election::{Positions, ShardPosition};
+use kevy_member::group::{Member, Recovered};
+use kevy_member::{Action, LinkId, MemberConfig, Notice, Policy};
+use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::Epoch;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
@@ -54,7 +55,7 @@ fn policy(cx: &Context<'_>) -> Policy {
 }
 
 impl Control {
-    pub(super) fn new(cx: &mut Context<'_>, elected: Vec<ShardPosition>) -> Option<Self> {
+    pub(super) fn new(cx: &mut Context<'_>, elected: Option<History>) -> Option<Self> {
         let entropy = cx.env.rng().next_u64();
         let (router, scopes) = (cx.env.router()?, cx.env.config().scopes.as_ref()?);
         let (settings, own) = (cx.env.settings(), router.membership().own().id);
@@ -66,7 +67,14 @@ impl Control {
             mutation: scopes.mutation,
         };
         let shared = (Arc::clone(router), Arc::clone(cx.stores.feeds()?));
-        let memory = scopes.memory.clone();
+        let recovered = Recovered {
+            copies: cx
+                .log
+                .as_ref()
+                .and_then(|log| log.journal().copies().cloned()),
+            elected,
+            has_backlog: true,
+        };
         let timing = kevy_elect::Timing {
             heartbeat: scopes.timing.beat,
             down_after: scopes.timing.down_after,
@@ -77,27 +85,15 @@ impl Control {
         keep_alives.start(entropy, members.len(), timing);
         let mut announcement = own_announcement(settings, cx.env.shards());
         announcement.keep_alive = Some(entropy);
-        let mut member = Member::new(
+        let member = Member::new(
             shared,
             (config, policy(cx)),
-            memory,
+            recovered,
             entropy,
             cx.env.clock(),
         )
-        .with_group_id()
         .with_keep_alives(Arc::clone(keep_alives))
         .announcing(announcement);
-        let rank = Positions::new(elected).map(|positions| positions.rank());
-        if let Some(rank) = rank.ok().filter(|rank| rank.epoch > Epoch(0)) {
-            member = member.with_elected_copy(rank);
-        }
-        if cx
-            .log
-            .as_ref()
-            .is_some_and(|log| log.follows_clean_shutdown)
-        {
-            member = member.with_intact_log();
-        }
         Some(Self {
             member,
             is_due: true,
@@ -226,8 +222,18 @@ impl Control {
         }
     }
 
-    pub(crate) fn poll_disk(&mut self, env: &Env) -> Option<DiskOperation> {
-        self.member.poll_disk(env.clock())
+    pub(crate) fn poll_disk(
+        &mut self,
+        env: &Env,
+        durability: &Durability,
+    ) -> Option<DiskOperation> {
+        let log = self
+            .member
+            .wants_journal()
+            .then(|| durability.own_log())
+            .flatten();
+        self.member
+            .poll_disk(env.clock(), log.as_ref().map(|log| log.journal()))
     }
 
     // ---- connections ---------------------------------------------------------------------------------------------------

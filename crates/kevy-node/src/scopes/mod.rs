@@ -27,7 +27,7 @@ use crate::durability::Log;
 use crate::store::Stores;
 use kevy_engine::Command;
 use kevy_member::{Durability, Refusal, Router};
-use kevy_proto::election::ShardPosition;
+use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
@@ -87,8 +87,8 @@ pub(crate) struct Scoping {
     control: Option<Box<Control>>,
     /// On shard 0, until then: how many shards have.
     started: u16,
-    /// Where their keys stand among the copies of an electing group; with epoch 0 if they are none.
-    elected: Vec<ShardPosition>,
+    /// On shard 0, until then: the history of the keys, if they are a copy of an electing group.
+    elected: Option<History>,
     forwarding: Forwarding,
     waits: waiting::Waits,
     events: Vec<Event>,
@@ -109,7 +109,7 @@ impl Scoping {
             flushing: Vec::new(),
             control: None,
             started: 0,
-            elected: Vec::new(),
+            elected: None,
             forwarding: Forwarding::default(),
             events: Vec::new(),
         }))
@@ -273,8 +273,7 @@ impl Scoping {
             (ScopeMessage::Started, _) => {
                 self.started += 1;
                 if self.started == cx.env.shards() {
-                    self.control =
-                        Control::new(cx, std::mem::take(&mut self.elected)).map(Box::new);
+                    self.control = Control::new(cx, self.elected.take()).map(Box::new);
                 }
             }
             (ScopeMessage::FirstWrite(scope), Some(control)) => {
@@ -316,15 +315,11 @@ impl Scoping {
     }
 
     /// This shard is loaded, and its store is latched. None of its keys expires before this member writes their scope.
-    pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, elected: Option<History>) {
+        self.elected = elected;
         let foreign = self.router.foreign_keys(|_| false);
         cx.stores.own().keyspace.set_foreign_keys(foreign);
         self.tell_scopes(ScopeMessage::Started);
-    }
-
-    /// On shard 0: what the node has loaded, before this shard says that it has started.
-    pub(crate) fn note_elected(&mut self, position: ShardPosition) {
-        self.elected.push(position);
     }
 
     /// Tells shard 0 something.

@@ -6,9 +6,9 @@ use crate::clients::Session;
 use crate::durability::SaveKind;
 use crate::exec::{Answer, ClientFilter, KeepRequest, Query, Summary};
 use crate::scopes::ScopeRequest;
+use crate::store::ScopeSet;
 use bytes::Bytes;
 use kevy_config::{AppendFsync, Settings};
-use kevy_member::Written;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
 use std::collections::BTreeSet;
@@ -75,9 +75,11 @@ impl Shard {
             Query::ChangeRole(wish) => return self.change_role(caller, &wish),
             Query::Scopes(request) => return self.request_of_scopes(caller, request),
             Query::AwaitReplicas(question, until) => {
-                return self.await_replicas(caller, (*question, Written::default()), until);
+                return self.await_replicas(caller, &question, ScopeSet::default(), until);
             }
-            Query::AwaitFollowers(wait, until) => return self.await_replicas(caller, *wait, until),
+            Query::AwaitFollowers(wait, until) => {
+                return self.await_replicas(caller, &wait.0, ScopeSet::default(), until);
+            }
             // No command asks these. They are kept for programs written against release 0.1.0.
             Query::Watch(..)
             | Query::Publish(_)

@@ -53,6 +53,9 @@ impl Shard {
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
         self.own_store().shrink_tables();
+        if let Some(router) = self.env.router() {
+            self.stores.count_standby_bytes(self.env.id(), router);
+        }
         let keyspace = &self.own_store().keyspace;
         let (keys, used_bytes) = (keyspace.len(), keyspace.used_bytes());
         self.plan_compaction();

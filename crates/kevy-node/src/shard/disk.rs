@@ -23,7 +23,7 @@ impl Shard {
         let control = self.scopes.as_deref_mut().and_then(Scoping::control_mut);
         elector
             .and_then(|elector| elector.poll_ballot(&self.env))
-            .or_else(|| control.and_then(|control| control.poll_disk(&self.env)))
+            .or_else(|| control.and_then(|control| control.poll_disk(&self.env, &self.durability)))
             .or_else(|| self.durability.poll_journal(&self.env))
             .or_else(|| self.lifecycle.keeper.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))

@@ -9,6 +9,9 @@ use kevy_proto::ids::{ShardId, TransactionId};
 impl Shard {
     fn take_control(&mut self, from: ShardId, control: &Control) {
         match control.0 {
+            ControlMessage::AwaitFollowers(id, wait) => {
+                self.await_replicas((from, id), &wait.question(), wait.scopes, wait.until)
+            }
             ControlMessage::Ask(id, request) => {
                 let answer = match request {
                     _ if self.env.id() != ShardId(0) => Answer::Done,

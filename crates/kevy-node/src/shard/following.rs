@@ -103,6 +103,7 @@ impl Shard {
         }
         if self.with_replication(Replication::poll_installed) == Some(true) {
             self.latch_all();
+            self.with_own_log(|log, _, _| log.forget_copies());
             // The position is logged when the state is shown.
             self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
         }

@@ -1,6 +1,7 @@
 //! What a host does with the directory of a stopped node whose data cannot be trusted. Nothing is deleted, and the node does not count
 //! as a copy until it has resynced.
 
+use super::switching::read_state;
 use crate::election::{BallotError, read_ballot};
 use crate::scopes::{ScopesError, read_scopes};
 use kevy_config::{ReplicationRole, Settings, Startup};
@@ -138,6 +139,14 @@ pub async fn mark_incomplete(disk: &mut impl Disk) -> Result<bool, HealingError>
 
 /// Records that no copy of a scope is complete. False if there is no record of copies, so that no other member may have one.
 async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
+    if let Some(mut state) = read_state(disk).await? {
+        state
+            .ballots
+            .iter_mut()
+            .for_each(|ballot| ballot.is_trusted = false);
+        replace(disk, SCOPE_MEMORY_FILE, state.encode()).await?;
+        return Ok(state.ballots.iter().any(|ballot| !ballot.is_lost()));
+    }
     let kevy_scope::Memory::Stored(mut state) = read_scopes(disk).await? else {
         return Ok(false);
     };

@@ -117,6 +117,11 @@ impl Shard {
             let fault = self.follower_fault()?;
             Some(format!("this follower cannot apply writes: {fault}"))
         });
+        let lacks_scopes =
+            *has_joined && !is_editing && self.control().is_some_and(|of| !of.state().is_ready());
+        let not_ready = not_ready.or_else(|| {
+            lacks_scopes.then(|| "this member has not caught up with its scopes".into())
+        });
         Health {
             not_ready: not_ready.or_else(|| (!*has_joined).then(|| "waiting for a primary".into())),
             not_primary,

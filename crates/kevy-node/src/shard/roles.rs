@@ -33,9 +33,12 @@ impl Shard {
         self.env.keep_alives().note_turn(id, now);
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
         if self.scopes.is_some() {
-            self.with_replication(|replication, _| replication.tell_elected_position());
+            let elected = self
+                .replication
+                .as_deref()
+                .and_then(Replication::elected_history);
             self.own_store();
-            self.with_scopes(Scoping::begin_scopes);
+            self.with_scopes(|scoping, cx| scoping.begin_scopes(cx, elected));
         }
     }
 
@@ -102,7 +105,7 @@ impl Shard {
         }
         self.update_group();
         self.with_elector(|elector, cx| {
-            cx.replication.describe_members(cx.env, elector.election());
+            elector.describe_members(cx);
         });
         self.with_replication(|replication, cx| replication.drive_finder(cx.env));
         if self.clients.has_relayed() {
@@ -206,9 +209,6 @@ impl Shard {
     )]
     pub(super) fn take_node_message(&mut self, message: &NodeMessage) {
         match *message {
-            NodeMessage::Started(position, _) if self.scopes.is_some() => {
-                self.with_scopes(|scoping, _| scoping.note_elected(position))
-            }
             NodeMessage::Started(position, is_lost) => {
                 self.with_election(|election, cx| election.note_started(cx, position, is_lost))
             }

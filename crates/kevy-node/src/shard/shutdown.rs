@@ -130,17 +130,13 @@ impl Shard {
                 self.stop_admitting();
             }
             self.lifecycle.is_closing_log = true;
-            let may_lack_writes = self.control().map(|of| of.state().may_lack_writes());
             if self.env.id() == ShardId(0) && self.durability.has_log() {
                 // No unit begins any more, but other shards may still be in one.
                 self.latch_all();
                 self.log_all();
                 self.stores.release();
             }
-            let is_settled = self.with_own_log(|log, env, _| {
-                log.note_member_at_shutdown(env, may_lack_writes);
-                log.is_log_settled(env, until)
-            });
+            let is_settled = self.with_own_log(|log, env, _| log.is_log_settled(env, until));
             // Shard 0 ends the log. The others stay for a snapshot that needs their keys, and for their own writes to it.
             let is_last = self.env.id() == ShardId(0)
                 || !self.durability.has_log()

@@ -6,6 +6,7 @@ use crate::exec::Restart;
 use crate::scopes::read_scopes;
 use kevy_config::Settings;
 use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
+use kevy_proto::domain::{MAX_STATE_BYTES, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
 use kevy_proto::group::{GROUP_FILE, GroupFile, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::Epoch;
@@ -25,7 +26,10 @@ pub async fn resume_scopes(
         return Ok(());
     }
     let has_joined = match read_scopes(disk).await? {
-        Memory::Lost => return remove(disk, WRITERS_FILE).await,
+        Memory::Lost => match read_state(disk).await? {
+            Some(state) => state.ballots.iter().any(|ballot| !ballot.is_lost()),
+            None => return remove(disk, WRITERS_FILE).await,
+        },
         Memory::Known(memory) => !memory.forgotten,
         Memory::Stored(state) => !state.memory.forgotten,
     };
@@ -106,6 +110,12 @@ async fn remove(disk: &mut impl Disk, file: &str) -> Result<(), HealingError> {
     let removed = disk.perform(file, DiskAction::Remove).await;
     removed.map_err(|fault| DirectoryFault::Disk(file.into(), fault))?;
     Ok(())
+}
+
+/// `scopes.meta`, if it has the present format.
+pub(super) async fn read_state(disk: &mut impl Disk) -> Result<Option<State>, DirectoryFault> {
+    let file = read(disk, SCOPE_MEMORY_FILE, MAX_STATE_BYTES + 1).await?;
+    Ok(file.and_then(|bytes| State::decode(&bytes)))
 }
 
 async fn read(

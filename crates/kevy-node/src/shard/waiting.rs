@@ -3,17 +3,22 @@
 use super::Shard;
 use crate::base::Caller;
 use crate::replication::{Progress, ReplicaQuestion};
-use kevy_member::Written;
+use crate::store::ScopeSet;
 use kevy_proto::time::Instant;
 
 impl Shard {
     pub(super) fn await_replicas(
         &mut self,
         caller: Caller,
-        (question, written): (ReplicaQuestion, Written),
+        question: &ReplicaQuestion,
+        scopes: ScopeSet,
         until: Option<Instant>,
     ) {
         self.log_all();
+        let feeds = self.stores.feeds();
+        let written = feeds
+            .map(|feeds| feeds.ends(|scope| scopes.contains(scope)))
+            .unwrap_or_default();
         let awaited = question.awaited(
             self.replication.as_deref(),
             self.durability.own_log().as_deref_mut(),

@@ -3,7 +3,7 @@
 use super::{BACKLOG_BYTES, Stores, key_of};
 use crate::base::Env;
 use kevy_log::epochs::{Closed, Lanes};
-use kevy_member::Written;
+use kevy_member::group::Changed;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
@@ -26,9 +26,9 @@ pub(super) struct Committing {
 }
 
 impl Stores {
-    /// Each lane notes how far the feeds of scopes had come with its commits.
+    /// Each lane notes the scopes that its commits have changed.
     #[inline]
-    pub(crate) fn lanes(&self) -> &Lanes<Written> {
+    pub(crate) fn lanes(&self) -> &Lanes<Changed> {
         &self.shared.lanes
     }
 
@@ -43,7 +43,7 @@ impl Stores {
         let long_bytes = env.large_value_bytes().unwrap_or(EARLY_LOG_BYTES);
         if effects.encoded().bytes().len() >= long_bytes
             && !(store.log.has_staged() || store.is_observed())
-            && !(store.keyspace.has_stagings() || env.has_scopes())
+            && !store.keyspace.has_stagings()
             && let Some(long) = effects.take_encoded()
         {
             store.log.staged.push_long(long);
@@ -115,12 +115,11 @@ impl Stores {
         }
         let (committing, shared) = (&mut self.committing, &self.shared);
         let store = self.latches[id.index()].store();
-        let (staged, written) = (&mut store.log.staged, &mut store.written);
+        let (staged, changed) = (&mut store.log.staged, &mut store.changed);
         let added = staged.len_bytes();
-        let note = |noted: &mut Written| {
-            if !written.is_empty() {
-                noted.merge(written);
-                written.clear();
+        let note = |noted: &mut Changed| {
+            if !changed.is_empty() {
+                noted.merge(std::mem::take(changed));
             }
         };
         let (epoch, before) =
@@ -157,14 +156,13 @@ impl Stores {
         self.committing.owes_collection = false;
     }
 
-    /// As [`Lanes::collect`], under the log's lock. `written` gets what the commits wait for of the followers of scopes.
+    /// As [`Lanes::collect`], under the log's lock. `changed` gets the scopes of the commits.
     #[inline]
-    pub(crate) fn collect(&self, closed: &mut Closed, written: &mut Written) -> bool {
+    pub(crate) fn collect(&self, closed: &mut Closed, changed: &mut Changed) -> bool {
         self.lanes().collect(closed, |noted, bytes| {
             self.shared.backpressure.note(bytes, 0, BACKLOG_BYTES);
             if !noted.is_empty() {
-                written.merge(noted);
-                noted.clear();
+                changed.merge(std::mem::take(noted));
             }
         })
     }
@@ -174,7 +172,7 @@ impl Stores {
         self.redis_feed().close("the log was switched off");
         let mut closed = Closed::default();
         for _ in 0..2 {
-            self.collect(&mut closed, &mut Written::default());
+            self.collect(&mut closed, &mut Changed::default());
             closed.clear();
         }
         self.watermark().set_unstable_keys(None);

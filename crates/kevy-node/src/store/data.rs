@@ -14,7 +14,7 @@ use kevy_config::eviction::Eviction;
 use kevy_config::{MaxmemoryPolicy, Settings};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
-use kevy_member::Written;
+use kevy_member::group::Changed;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
@@ -32,8 +32,8 @@ pub(crate) struct Store {
     replacements: [Option<Box<Keyspace>>; 2],
     /// The number of the walk for which `keyspace` has a snapshot; 0 if there is none.
     pub(crate) walk: u64,
-    /// How far the feeds of scopes had come with the effects that are staged in `log`.
-    pub(crate) written: Written,
+    /// The scopes of the effects that are staged in `log`.
+    pub(crate) changed: Changed,
     /// Set while a Redis follows this server.
     pub(super) tap: Option<Box<Tap>>,
     pub(super) forms: EffectForms,
@@ -77,7 +77,7 @@ impl Store {
             log: LogBuffer::default(),
             replacements: [None, None],
             walk: 0,
-            written: Written::default(),
+            changed: Changed::default(),
             tap: None,
             forms: EffectForms::default(),
             watches: Watches::default(),

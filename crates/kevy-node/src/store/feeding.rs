@@ -1,28 +1,10 @@
-//! On a member with scopes each unit's effects also go to the feeds, from which followers get them.
+//! On a member with scopes each commit notes the scopes that it changes, so that the log can number their records.
 
 use super::Stores;
-use kevy_engine::Effects;
-use kevy_member::{Feeds, Recorder, Written};
+use kevy_member::group::{Changed, Feeds};
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::is_label;
 use kevy_scope::ScopeIndex;
 use std::sync::Arc;
-
-#[derive(Debug, Default)]
-pub(super) struct Feeding {
-    recorder: Recorder,
-    /// Empty between uses.
-    written: Written,
-}
-
-impl Feeding {
-    fn stage(&mut self, feeds: &Feeds, effects: &Effects) {
-        effects
-            .iter()
-            .filter(|of| !is_label(*of))
-            .for_each(|of| self.recorder.stage(feeds, of));
-    }
-}
 
 /// Some scopes. Of more than 64, it may seem to hold more than it was given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,65 +31,33 @@ impl Stores {
         self.shared.feeds.as_ref()
     }
 
-    /// Stages the effects of the command at work.
-    #[inline]
-    pub(crate) fn stage_for_followers(&mut self) {
-        if let Some(feeds) = &self.shared.feeds {
-            self.feeding.stage(feeds, &self.effects);
-        }
-    }
-
-    /// Commits a piece of a staged value, whose store is latched. No reply waits for it. Returns where it stands, and whether
-    /// shard 0 has to be woken.
-    pub(crate) fn commit_piece_for_followers(&mut self, piece: &Effects) -> (Written, bool) {
-        let mut written = Written::default();
-        let wakes = self.shared.feeds.as_ref().is_some_and(|feeds| {
-            self.feeding.stage(feeds, piece);
-            self.feeding.recorder.commit(feeds, &mut written)
-        });
-        (written, wakes)
-    }
-
-    /// Reserves a record in each of `scopes` for a batch that writes to `stores`.
-    pub(crate) fn reserve_for_followers(
-        &self,
-        scopes: &[ScopeIndex],
-        stores: &[ShardId],
-    ) -> Written {
-        let feeds = self.feeds().filter(|_| stores.len() > 1);
-        feeds
-            .map(|feeds| feeds.reserve(scopes, stores))
-            .unwrap_or_default()
-    }
-
-    /// A store has committed its part of such a batch. Returns whether shard 0 has to be woken.
-    pub(crate) fn complete_for_followers(&self, records: &Written, store: ShardId) -> bool {
-        self.feeds()
-            .is_some_and(|feeds| feeds.complete(records, store))
-    }
-
-    pub(crate) fn discard_for_followers(&mut self) {
-        self.feeding.recorder.discard();
-    }
-
-    /// Commits what is staged, while the unit holds its latches. If it `is_awaited`, its replies wait for the followers.
-    /// Returns the scopes that it has written, and whether shard 0 has to be woken.
-    pub(crate) fn commit_for_followers(&mut self, is_awaited: bool) -> (ScopeSet, bool) {
-        let (mut scopes, Feeding { recorder, written }) = (ScopeSet::default(), &mut self.feeding);
-        let feeds = self.shared.feeds.as_ref();
-        let wakes = feeds.is_some_and(|feeds| recorder.commit_from(feeds, &self.held, written));
-        if is_awaited {
-            written
-                .scopes()
-                .for_each(|scope| scopes.add(ScopeSet::of(scope)));
-            for id in &self.held {
-                let store = self.latches[id.index()].guard.as_mut();
-                store
-                    .into_iter()
-                    .for_each(|store| store.written.merge(written));
+    /// Finds the scopes of what is staged in the latched stores, which commit next. If it `is_awaited`, its replies wait for the followers.
+    pub(crate) fn note_changed_scopes(&mut self, is_awaited: bool) -> ScopeSet {
+        let Some(feeds) = &self.shared.feeds else {
+            return ScopeSet::default();
+        };
+        let mut all = Changed::default();
+        for id in &self.held {
+            let store = self.latches[id.index()].store();
+            let changed = &mut store.changed;
+            store
+                .log
+                .staged
+                .requests()
+                .for_each(|effect| feeds.note(effect, changed));
+            if is_awaited {
+                changed.await_followers();
             }
+            all.merge(*changed);
         }
-        written.clear();
-        (scopes, wakes)
+        ScopeSet(all.folded())
+    }
+
+    /// What is staged in a latched store was logged without the lanes, as another member's record.
+    pub(crate) fn drop_logged(&mut self, id: ShardId) {
+        if self.get(id).tap.is_some() {
+            self.tap_staged(id);
+        }
+        self.get(id).log.staged.clear();
     }
 }

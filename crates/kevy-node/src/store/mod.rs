@@ -31,7 +31,7 @@ pub(crate) use claims::Waiting;
 use committing::Committing;
 pub(crate) use data::{Replacement, Store, eviction_policy, key_of, track_access};
 pub(crate) use database_key::{DatabaseKey, KeyRef};
-use feeding::Feeding;
+
 pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
@@ -66,7 +66,6 @@ pub(crate) struct Stores {
     /// Effects of the command at work.
     effects: Effects,
     /// The effects of the unit at work, for the followers of scopes.
-    feeding: Feeding,
     admission: AdmissionView,
     claims: Claims,
     committing: Committing,
@@ -89,7 +88,7 @@ impl Stores {
             held: Vec::new(),
             permit: None,
             effects: Effects::off(),
-            feeding: Feeding::default(),
+
             admission: AdmissionView::new(config),
             claims: Claims::default(),
             committing: Committing::default(),

@@ -6,6 +6,7 @@ use super::Stores;
 use super::data::Store;
 use crossbeam_utils::CachePadded;
 use kevy_engine::keyspace::{EvictionPolicy, Victims};
+use kevy_member::Router;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use std::cmp::{Ordering, Reverse};
@@ -34,6 +35,8 @@ pub(super) struct Ranking {
 #[derive(Debug, Default)]
 struct Published {
     foreign_bytes: AtomicUsize,
+    /// The part of those that this member may have to take over, as of the last cron.
+    standby_bytes: AtomicUsize,
     keys: AtomicUsize,
     cut: AtomicI64,
     bar: AtomicI64,
@@ -111,6 +114,26 @@ impl Ranking {
 }
 
 impl Stores {
+    /// Counts the followed keys of the own store that a take-over would put under `maxmemory`.
+    pub(crate) fn count_standby_bytes(&mut self, id: ShardId, router: &Router) {
+        let (own, keyspace) = (router.membership().own().id, &mut self.get(id).keyspace);
+        let rows = router.table().iter().map(|(_, row)| row);
+        let named = rows.filter(|row| row.writer == own || row.fallback == Some(own));
+        // Every server may become the primary of the keys under no scope.
+        let prefixes = named.map(|row| row.prefix.as_bytes()).chain([&b""[..]]);
+        let bytes = prefixes
+            .map(|prefix| keyspace.foreign_bytes_under(prefix))
+            .sum();
+        self.shared.ranking.by_store[id.index()]
+            .standby_bytes
+            .store(bytes, Relaxed);
+    }
+
+    pub(crate) fn standby_bytes(&self) -> u64 {
+        let all = self.shared.ranking.by_store.iter();
+        all.map(|of| of.standby_bytes.load(Relaxed) as u64).sum()
+    }
+
     /// Memory of the keys that this node writes, while `maxmemory` is set.
     #[inline]
     pub(crate) fn own_bytes(&self) -> u64 {

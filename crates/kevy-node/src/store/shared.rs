@@ -13,7 +13,7 @@ use crossbeam_utils::CachePadded;
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::Partition;
 use kevy_log::epochs::Lanes;
-use kevy_member::{Feeds, Written};
+use kevy_member::group::{Changed, Feeds};
 use kevy_proto::rng::Rng;
 use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(crate) struct SharedStores {
     pub(super) table: Table,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
-    pub(super) lanes: Lanes<Written>,
+    pub(super) lanes: Lanes<Changed>,
     pub(super) backpressure: Backpressure,
     pub(super) clock: CachePadded<ExpiryClock>,
     pub(super) ordered_slots: Arc<OrderedSlots>,

@@ -210,9 +210,6 @@ impl Shard {
                 .filter_map(|at| router.table().lookup(args.at(*at)))
             {
                 collector.pipeline.scopes.add(ScopeSet::of(scope));
-                if !collector.batch.scopes.contains(&scope) {
-                    collector.batch.scopes.push(scope);
-                }
             }
         }
         if request.traits.class == Class::Script {

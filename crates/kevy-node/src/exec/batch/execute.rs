@@ -137,19 +137,8 @@ impl Shard {
         // An abandoned part keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
         if !replies.is_abandoned {
             replies.dependencies = self.end_part(id, part.pinned());
-            self.complete_records(part);
         }
         part.replies = replies;
-    }
-
-    fn complete_records(&mut self, part: &Part) {
-        if part.writes
-            && self
-                .stores
-                .complete_for_followers(&part.stamp.records, part.store)
-        {
-            self.env.wake(ShardId(0));
-        }
     }
 
     /// Runs the steps of one session.
@@ -317,7 +306,6 @@ impl Shard {
                 if let Some(epoch) = part.pinned() {
                     self.stores.unpin(epoch);
                 }
-                self.complete_records(&part);
                 self.return_part(part);
             }
         }

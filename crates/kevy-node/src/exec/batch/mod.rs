@@ -33,7 +33,7 @@ use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Span;
 use kevy_proto::time::Instant;
-use kevy_scope::ScopeIndex;
+
 use part::Part;
 pub(crate) use replay::ReplayFaults;
 pub(crate) use replay::{Sorter, Target};
@@ -104,8 +104,6 @@ struct Batch {
     extra_cost: usize,
     /// It has a request that is refused at `maxmemory`.
     grows: bool,
-    /// The scopes that it writes.
-    scopes: Vec<ScopeIndex>,
     /// The version of the script cache that had its first script.
     script_version: Option<u64>,
     /// If it is delegated: once this is set, no further script of it begins.
@@ -206,7 +204,7 @@ impl Batches {
         batch.pipelines.clear();
         batch.requests.clear();
         batch.sources.clear();
-        batch.scopes.clear();
+
         (batch.extra_cost, batch.grows) = (0, false);
         (batch.input, batch.script_version, batch.recall) = (Bytes::new(), None, None);
         self.spare.push(batch);

@@ -5,7 +5,7 @@ use super::select::LONGEST_REQUEST_BYTES;
 use crate::clients::Selection;
 use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
-use kevy_member::Written;
+
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Attachment, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
@@ -63,8 +63,6 @@ pub(super) struct Stamp {
     pub(super) epoch: Option<u64>,
     /// As [`Dependencies::view`].
     pub(super) view: Option<u64>,
-    /// The records that are reserved for it in the feeds of scopes.
-    pub(super) records: Written,
     /// As in its batch.
     pub(super) recall: Option<Arc<AtomicBool>>,
 }

@@ -84,10 +84,7 @@ impl Shard {
     }
 
     fn enqueue(&mut self, mut batch: Batch) {
-        let stores =
-            |is_chosen: fn(&&Part) -> bool| batch.parts().filter(is_chosen).map(|part| part.store);
-        let pins = stores(|part| part.needs_pin).count() as u64;
-        let writers: SmallVec<[_; 8]> = stores(|part| part.writes).collect();
+        let pins = batch.parts().filter(|part| part.needs_pin).count() as u64;
         let is_pinned = pins > 0 && self.durability.has_log() && !self.breaks_order();
         let view = self.leased_view();
         let place = self.exec.batches.free_place();
@@ -100,7 +97,7 @@ impl Shard {
                 unix: self.stores.time(),
                 epoch: is_pinned.then(|| self.stores.lanes().pin(pins)),
                 view,
-                records: self.stores.reserve_for_followers(&batch.scopes, &writers),
+
                 recall: None,
             };
             batch.stores.iter().map(move |store| {

@@ -9,7 +9,7 @@ use crate::exec::control::query::{Answer, Finish, Query};
 use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Token, address_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_member::Written;
+
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
@@ -248,41 +248,33 @@ fn wait(
         ));
     }
     // Within `EXEC` the session waits already: what is known here is all there is to say.
-    let written = written_by(shard, session);
+
     if session.state == State::Blocked {
-        let count = shard.good_replicas() + followers_with(shard, &written, false);
+        let count = shard.good_replicas() + current_followers(shard, session);
         Encoder::new(reply, session.client.version).length(count);
         return Ok(Outcome::Replied);
     }
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
-        return Ok(count_at_least(0, written, None));
+        return Ok(count_at_least(0, None));
     };
     let until = until(shard, timeout);
-    Ok(count_at_least(replicas, written, until))
+    Ok(count_at_least(replicas, until))
 }
 
-/// How far the scopes that a session has written are now; nothing on a node without scopes.
-fn written_by(shard: &Shard, session: &Session) -> Written {
-    let mut scopes = session.written_scopes;
-    scopes.add(session.dependencies.scopes());
-    let feeds = shard.stores.feeds();
-    feeds.map_or_else(Written::default, |feeds| {
-        feeds.ends(|scope| scopes.contains(scope))
+/// How many followers have all that is logged of the scopes that a session has written.
+fn current_followers(shard: &Shard, session: &Session) -> usize {
+    let (feeds, scopes) = (shard.stores.feeds(), session.all_written_scopes());
+    feeds.map_or(0, |feeds| {
+        feeds.followers_with(&feeds.ends(|scope| scopes.contains(scope)), false)
     })
 }
 
-fn followers_with(shard: &Shard, written: &Written, durably: bool) -> usize {
-    let feeds = shard.stores.feeds();
-    feeds.map_or(0, |feeds| feeds.followers_with(written, durably))
-}
-
-fn count_at_least(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
-    let question = Box::new((ReplicaQuestion::Applied(replicas), written.clone()));
-    let finish = Finish::new(move |shard, _, answers, reply| {
-        let replicas: usize = answers.into_iter().map(|having| having.keys().len()).sum();
-        reply.length(replicas + followers_with(shard, &written, false));
+fn count_at_least(replicas: usize, until: Option<Instant>) -> Outcome {
+    let question = Box::new(ReplicaQuestion::Applied(replicas));
+    let finish = Finish::new(|_, _, answers, reply| {
+        reply.length(answers.into_iter().flat_map(Answer::counts).sum());
     });
-    Outcome::Ask(Query::AwaitFollowers(question, until), finish)
+    Outcome::Ask(Query::AwaitReplicas(question, until), finish)
 }
 
 /// `WAITAOF numlocal numreplicas timeout`.
@@ -322,17 +314,17 @@ fn wait_for_log(
         reply.integer(0);
         return Ok(Outcome::Replied);
     }
-    let written = written_by(shard, session);
-    let question = Box::new((ReplicaQuestion::Durable { here, replicas }, written.clone()));
-    let finish = Finish::new(move |shard, _, answers, reply| {
+
+    let question = Box::new(ReplicaQuestion::Durable { here, replicas });
+    let finish = Finish::new(|_, _, answers, reply| {
         let counts: Vec<usize> = answers.into_iter().flat_map(Answer::counts).collect();
         let count = |at: usize| counts.get(at).copied().unwrap_or(0);
         reply.array(2);
         reply.length(count(0));
-        reply.length(count(1) + followers_with(shard, &written, true));
+        reply.length(count(1));
     });
     Ok(Outcome::Ask(
-        Query::AwaitFollowers(question, until(shard, timeout)),
+        Query::AwaitReplicas(question, until(shard, timeout)),
         finish,
     ))
 }

@@ -9,7 +9,7 @@ pub mod restart;
 pub(super) mod shared;
 pub(super) mod summary;
 
-use crate::replication::{RedisStep, Side};
+use crate::replication::{FollowerWait, RedisStep, Side};
 use crate::shard::Shard;
 use kevy_proto::ids::{ShardId, TransactionId};
 use message::Message;
@@ -23,6 +23,8 @@ pub struct Control(pub(crate) ControlMessage);
 pub(crate) enum ControlMessage {
     /// Answered with `Told`.
     Ask(TransactionId, ControlRequest),
+    /// To shard 0, which answers with `Told`.
+    AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and report.
     PrepareShutdown(TransactionId),
     /// Writes are paused; whether a connected replica lacks something.

@@ -81,7 +81,7 @@ pub enum Query {
     Scopes(ScopeRequest),
     /// Wait for replicas, until then at the latest; what has come of it.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
-    /// The same on a member with scopes, where followers that have this count as replicas.
+    /// Retired: it is answered as `AwaitReplicas`.
     AwaitFollowers(
         Box<(ReplicaQuestion, kevy_member::Written)>,
         Option<Instant>,

@@ -10,7 +10,9 @@ use super::summary::StoreFigures;
 use crate::base::Slot;
 use crate::clients::{Session, State, UNBLOCKED};
 use crate::exec::control::{ControlMessage, ControlRequest};
+use crate::replication::FollowerWait;
 use crate::shard::Shard;
+use crate::store::ScopeSet;
 use bytes::BytesMut;
 use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::{Encoder, RespVersion};
@@ -38,6 +40,8 @@ enum Question {
 /// A reply that waits for answers.
 #[derive(Debug)]
 pub(in crate::exec) struct Pending {
+    /// The scopes that the session has written.
+    scopes: ScopeSet,
     slot: Slot,
     connection: ConnectionId,
     reply_number: u64,
@@ -123,6 +127,7 @@ impl Shard {
             connection: session.id,
             reply_number,
             reply: BytesMut::new(),
+            scopes: session.all_written_scopes(),
             questions,
             answers: BTreeMap::new(),
             rest,
@@ -135,6 +140,12 @@ impl Shard {
         };
         let id = self.env.new_transaction_id();
         match &asking.question {
+            Question::Query(Query::AwaitReplicas(question, until))
+                if self.env.has_scopes()
+                    && let Some(wait) = FollowerWait::new(question, pending.scopes, *until) =>
+            {
+                self.send_control(ShardId(0), ControlMessage::AwaitFollowers(id, wait));
+            }
             Question::Query(query) if query.is_for_stream() => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
             }

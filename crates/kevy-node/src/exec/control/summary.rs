@@ -230,12 +230,12 @@ impl Shard {
         };
         let elector = self.election.as_deref().and_then(ElectionState::elector);
         let mut fields =
-            elector.map_or_else(Vec::new, |elector| elector.election_fields(&self.env));
-        fields.extend(
-            self.scopes
-                .iter()
-                .flat_map(|scoping| scoping.scope_fields(&self.env)),
-        );
+            elector.map_or_else(Vec::new, |elector| elector.election_fields(&self.env, &self.peers));
+        if let Some(scoping) = &self.scopes {
+            fields.extend(scoping.scope_fields(&self.env));
+            let bytes = self.footprint_bytes(self.stores.standby_bytes());
+            fields.push(("scopes_standby_memory", bytes.to_string()));
+        }
         let failover = replication
             .failover_state()
             .or_else(|| elector?.failover_state())

@@ -4,8 +4,10 @@ use crate::clients::Asker;
 use crate::scopes::Scoping;
 use crate::shard::Shard;
 use crate::store::Dependencies;
+use bytes::Bytes;
 use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
+use kevy_proto::domain::Note;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
@@ -45,6 +47,8 @@ impl Shard {
             self.stores.effects().want(true);
             let (may_write, now) = (self.may_follow(), self.env.now());
             control.member().work(&mut Lent(self), may_write, now);
+            // The records of this step may have waiters and notifications.
+            self.end_unit(&mut Dependencies::default());
             if let Some(scoping) = &mut self.scopes {
                 scoping.put_control(control);
             }
@@ -95,5 +99,53 @@ impl kevy_member::Stores for Lent<'_> {
 
     fn has_room(&mut self) -> bool {
         self.0.has_room_for(self.0.stores.foreign_bytes())
+    }
+}
+
+impl kevy_member::group::Host for Lent<'_> {
+    /// The permit is held and the queues have run, so no batch pins an epoch.
+    fn log_commits(&mut self) -> bool {
+        let Shard {
+            env,
+            stores,
+            durability,
+            ..
+        } = self.0;
+        env.all_shards().for_each(|id| _ = stores.get(id));
+        !stores.lanes().has_commits()
+            || durability
+                .own_log()
+                .is_some_and(|mut log| log.collect(env, stores))
+    }
+
+    fn log_note(&mut self, note: &Note) {
+        if let Some(mut log) = self.0.durability.own_log() {
+            log.append_note(&self.0.env, note);
+        }
+    }
+
+    fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64> {
+        // Earlier commits may have the same keys.
+        self.log_commits();
+        let shard = &mut *self.0;
+        let (epoch, offset) =
+            shard
+                .durability
+                .own_log()?
+                .log_record(&shard.env, &shard.stores, note, entry);
+        for id in shard.env.all_shards() {
+            let log = &mut shard.stores.get(id).log;
+            if !log.has_staged() {
+                continue;
+            }
+            if log.has_staged_piece() {
+                shard.stores.suspend_huge_pages();
+            } else {
+                log.show(epoch);
+                shard.depend_on(id);
+            }
+            shard.stores.drop_logged(id);
+        }
+        offset
     }
 }

@@ -9,15 +9,16 @@ use crate::clients::{Session, State};
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::backlog_bytes;
 use crate::shard::Shard;
-use crate::store::KeyRef;
+use crate::store::{KeyRef, ScopeSet};
 use kevy_engine::keyspace::{Keyspace, Staging, TransferProgress};
 use kevy_engine::number::database_below;
 use kevy_engine::{Command, Effects};
-use kevy_member::Written;
+use kevy_member::group::Written;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Instant;
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -49,9 +50,19 @@ struct Waiter {
     renames: Vec<Rename>,
     /// The epochs of its last pieces.
     pieces: VecDeque<u64>,
-    /// A piece's position: the end of the stream just before it, and its place in the feeds of scopes.
-    replicas: ReplicaWindow<(u64, Written)>,
+    replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
+}
+
+/// Where a piece lies for replicas and followers.
+#[derive(Debug)]
+struct Piece {
+    /// The end of the stream just before it.
+    offset: u64,
+    epoch: u64,
+    scopes: ScopeSet,
+    /// The end of its scope, which is known once the epoch is logged.
+    written: OnceCell<Written>,
 }
 
 #[derive(Debug)]
@@ -265,12 +276,14 @@ impl Shard {
 
     /// Lets a session rest while replicas or followers lack too many of its pieces.
     fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
-        let is_applied = |(offset, written): &(u64, Written)| {
-            *offset <= self.stores.watermark().stream_progress().slowest
-                && self
-                    .stores
-                    .feeds()
-                    .is_none_or(|feeds| feeds.is_consumed(written))
+        let watermark = self.stores.watermark();
+        let is_applied = |piece: &Piece| {
+            piece.offset <= watermark.stream_progress().slowest
+                && self.stores.feeds().is_none_or(|feeds| {
+                    let ends = || feeds.ends(|scope| piece.scopes.contains(scope));
+                    watermark.is_settled(piece.epoch)
+                        && feeds.is_consumed(piece.written.get_or_init(ends))
+                })
         };
         let (backlog_bytes, now) = (backlog_bytes(&self.env), self.env.now().monotonic);
         let waits = waiter.replicas.poll_full(is_applied, backlog_bytes, now);
@@ -330,6 +343,7 @@ impl Shard {
                 let log = &mut self.stores.get(destination).log;
                 let shown = log.shown();
                 log.staged.extend(effects.encoded());
+                let scopes = self.stores.note_changed_scopes(false);
                 // The permit is held and the queues are empty, so no batch has pinned an earlier epoch for this store.
                 let epoch = self.stores.commit(destination, |open| open);
                 self.stores.get(destination).log.hide_behind(shown);
@@ -339,11 +353,13 @@ impl Shard {
                 waiter.pieces.push_back(epoch);
                 let progress = self.stores.watermark().stream_progress();
                 let (bytes, now) = (effects.encoded().bytes().len(), self.env.now().monotonic);
-                let (written, wakes) = self.stores.commit_piece_for_followers(&effects);
-                if wakes {
-                    self.env.wake(ShardId(0));
-                }
-                waiter.replicas.push((progress.last, written), bytes, now);
+                let piece = Piece {
+                    offset: progress.last,
+                    epoch,
+                    scopes,
+                    written: OnceCell::new(),
+                };
+                waiter.replicas.push(piece, bytes, now);
                 is_idle = false;
             }
         }

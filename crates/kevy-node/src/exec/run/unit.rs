@@ -126,7 +126,6 @@ impl Shard {
             if self.stores.get(id).keyspace.has_stagings() {
                 self.note_for_stagings(id);
             }
-            self.stores.stage_for_followers();
         }
         self.clients
             .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
@@ -135,7 +134,6 @@ impl Shard {
     /// As [`Shard::record_effects`], after a command for which `host` borrowed entries.
     pub(in crate::exec) fn record_effects_by_key(&mut self, host: ShardId) {
         if self.durability.has_log() {
-            self.stores.stage_for_followers();
             let effects = std::mem::take(self.stores.effects());
             for effect in effects.iter() {
                 let owner = self.stores.stage_by_key(&self.env, host, effect);
@@ -206,7 +204,7 @@ impl Shard {
         match pinned {
             Some(epoch) => {
                 let has_written = std::mem::take(&mut self.exec.unit.has_written);
-                self.commit_for_followers(has_written);
+                self.note_changed_scopes(has_written);
                 self.commit_held(epoch);
                 self.stores.unpin(epoch);
             }
@@ -220,12 +218,11 @@ impl Shard {
     }
 
     #[inline]
-    fn commit_for_followers(&mut self, has_written: bool) {
+    fn note_changed_scopes(&mut self, has_written: bool) {
         if self.env.has_scopes() {
-            let (scopes, wakes) = self.stores.commit_for_followers(has_written);
-            self.exec.unit.dependencies.add_scopes(scopes);
-            if wakes {
-                self.env.wake(ShardId(0));
+            let scopes = self.stores.note_changed_scopes(has_written);
+            if has_written {
+                self.exec.unit.dependencies.add_scopes(scopes);
             }
         }
     }
@@ -241,7 +238,7 @@ impl Shard {
         if !(0..count).any(|at| self.held_store(at).log.has_staged()) {
             return;
         }
-        self.commit_for_followers(has_written);
+        self.note_changed_scopes(has_written);
         if self.commit_as_mutant() {
             return;
         }
@@ -288,7 +285,7 @@ impl Shard {
             self.held_store(at).log.staged.clear();
             self.held_store(at).is_abandoned = true;
         }
-        self.stores.discard_for_followers();
+
         self.clients.discard_mail();
         self.stop_admitting_within_unit();
     }
