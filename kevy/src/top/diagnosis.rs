@@ -2,7 +2,7 @@
 
 use super::group::{Details, EMBEDDED, Sample};
 use super::health::{keys, lag, role, trouble};
-use super::scopes::{Scope, complete_copies, lacks_replicas, scopes};
+use super::scopes::{Scope, complete_copies, lacks_replicas, problems_of_member, scopes};
 use crate::info::Info;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -75,7 +75,7 @@ pub(super) fn of_group<'a>(
     })
 }
 
-fn filled<'a>(info: &'a Info, name: &str) -> Option<&'a str> {
+pub(super) fn filled<'a>(info: &'a Info, name: &str) -> Option<&'a str> {
     info.text(name).filter(|text| !text.is_empty())
 }
 
@@ -102,6 +102,9 @@ impl Report {
         report.examine_membership(answers);
         report.examine_links(answers);
         infos(answers).for_each(|(name, info)| report.examine_data(name, info));
+        report
+            .problems
+            .extend(of_group(answers, group_id).flat_map(problems_of_member));
         report.examine_writers(answers);
         report
     }

@@ -1,7 +1,8 @@
 //! What the answers of a group's members say about each scope.
 
-use super::diagnosis::{Answers, of_group};
+use super::diagnosis::{Answers, Problem, filled, of_group};
 use super::group::{Details, EMBEDDED, Sample};
+use super::screen::size;
 use crate::info::Info;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -49,6 +50,47 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     scope.state == "open" && owners.any(|of| lacks(of) == Some(true))
 }
 
+/// What keeps a member from taking its scopes over safely.
+pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<Problem> {
+    let Ok(info) = &sample.info else {
+        return Vec::new();
+    };
+    let (name, mut problems) = (sample.label(), Vec::new());
+    let mut add = |what, remedy| problems.push(Problem { what, remedy });
+    if let Some(owner) = filled(info, "scopes_directory_of") {
+        add(
+            format!("{name} runs on the data directory of {owner}"),
+            "If volumes are swapped, stop those members and swap them back. If it is a copy for a hand-back, wait",
+        );
+    }
+    let is_loading = |copy: Option<&str>| matches!(copy, Some("loading" | "outdated"));
+    let loading = details
+        .scopes
+        .iter()
+        .filter(|(_, words)| is_loading(Info::of_words(words).text("copy")));
+    let unscoped = is_loading(info.text("scopes_primary_copy")).then_some("*");
+    for prefix in loading.map(|(prefix, _)| prefix.as_str()).chain(unscoped) {
+        add(
+            format!("{name} has not finished its full sync of scope '{prefix}'"),
+            "It needs the scope's writer. Stop no other member until it is done",
+        );
+    }
+    let number = |field| info.number(field).unwrap_or(0.0);
+    let (limit, followed) = (number("maxmemory"), number("scopes_standby_memory"));
+    let needed = number("used_memory") - number("mem_not_counted_for_evict") + followed;
+    // A cache is always at its limit, and a few more keys make no difference to it.
+    if limit > 0.0 && needed > limit && followed > limit / 100.0 {
+        let [needed, limit] = [needed, limit].map(|bytes| size(Some(bytes)));
+        add(
+            format!(
+                "{name} has no room for the scopes that it may take over: it needs {needed}, and maxmemory is {limit}"
+            ),
+            "Raise its maxmemory. Otherwise it evicts keys or refuses writes once their writer is stopped",
+        );
+    }
+    problems
+}
+
 /// Each scope as the member that holds it describes it.
 pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
     let mut views: BTreeMap<&str, Vec<(&str, Info)>> = BTreeMap::new();
@@ -89,4 +131,46 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
         })
     });
     scopes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problems(info: &str, words: &str) -> Vec<String> {
+        let sample = Sample {
+            name: Some("b".into()),
+            address: "b:1".into(),
+            info: Ok(Info::parse(info)),
+            before: None,
+        };
+        let details = Details {
+            scopes: vec![("bill:".into(), words.into())],
+            ..Details::default()
+        };
+        problems_of_member(&(sample, details))
+            .into_iter()
+            .map(|of| of.what)
+            .collect()
+    }
+
+    #[test]
+    fn each_full_sync_is_a_problem() {
+        let expected = ["bill:", "*"]
+            .map(|prefix| format!("b has not finished its full sync of scope '{prefix}'"));
+        assert_eq!(
+            problems("scopes_primary_copy:loading", "owner=a copy=loading"),
+            expected
+        );
+        assert!(problems("scopes_primary_copy:standby", "owner=a copy=complete").is_empty());
+    }
+
+    #[test]
+    fn a_full_cache_has_room_for_a_few_keys() {
+        for (followed, count) in [(10, 0), (11, 1)] {
+            let info =
+                format!("maxmemory:1000\nused_memory:1000\nscopes_standby_memory:{followed}");
+            assert_eq!(problems(&info, "").len(), count);
+        }
+    }
 }

@@ -116,7 +116,7 @@ fn notes(report: &Report) -> Vec<String> {
     lines.extend(report.servers.iter().filter_map(|of| {
         let (name, files) = of.name.as_ref().zip(of.unreplicated_files.as_ref())?;
         Some(format!(
-            "A resync has replaced keys of {name}, which saved them in {files}"
+            "A resync has replaced keys of {name}, which saved them in {files} in its data directory. To read such a file, replay it into a scratch server with `redis-cli --pipe < FILE`"
         ))
     }));
     for server in &report.servers {

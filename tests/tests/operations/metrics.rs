@@ -107,6 +107,25 @@ fn the_primary_probe_follows_a_failover_and_fails_without_a_majority() {
 }
 
 #[test]
+fn a_restarted_fallback_is_ready_only_once_it_can_take_over() {
+    let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), ANY_PORT);
+    members.await_copy(1, "bill:", "standby");
+    members.kill(1);
+    members.wipe(1);
+    let fill = "for i = 1, 100000 do redis.call('SET', 'bill:' .. i, i) end";
+    assert_eq!(members.connect(0).ask(&["EVAL", fill, "0"]), Reply::Null);
+    members.start_again(1);
+    await_response(metrics_port(&members.words(1)), "/readyz", 200, "ok");
+    let state = members.connect(1).run("SCOPE LIST");
+    assert!(
+        state.at("bill:").text().ends_with("copy=standby"),
+        "{state:?}"
+    );
+    members.kill(0);
+    members.write(1, "SET bill:100000 again XX");
+}
+
+#[test]
 fn a_follower_is_not_ready_while_its_disk_is_full() {
     let members = Members::start(3, 1, ANY_PORT);
     let primary = members.primary();

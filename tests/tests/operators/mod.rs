@@ -1,5 +1,6 @@
 //! What operators do to a group costs it no data.
 
+mod best_copy;
 mod bootstrap;
 mod healing;
 mod identity;
