@@ -127,7 +127,7 @@ pub enum Mark {
     MoveCommitted,
     /// A move was off while writes that had begun were finished.
     MoveOffQuiescing,
-    /// A move was off while its target was asked.
+    /// Retired: a move has no such phase.
     MoveOffBeginning,
     /// A move was off while keys were sent.
     MoveOffSending,
@@ -176,6 +176,7 @@ impl Mark {
         matches!(
             self,
             Self::TransactionDropped
+                | Self::MoveOffBeginning
                 | Self::ReleasedTogether
                 | Self::HeldTooMuch
                 | Self::ReleaseRefused

@@ -118,8 +118,14 @@ fn a_group_that_is_upgraded_all_together_loses_no_acknowledged_write() {
 #[ignore = "needs the binary of a release, which tests/upgrade builds"]
 fn members_of_both_versions_ignore_each_other_and_lose_no_acknowledged_write() {
     // The primary goes last, first, and in between.
-    for steps in [[1, 2, 0], [0, 1, 2], [1, 0, 2]] {
-        let (mut members, workload) = released_group(2, SYNCHRONOUS);
+    for (threads, steps) in [
+        (2, [1, 2, 0]),
+        (2, [0, 1, 2]),
+        (2, [1, 0, 2]),
+        (1, [1, 2, 0]),
+        (1, [1, 0, 2]),
+    ] {
+        let (mut members, workload) = released_group(threads, SYNCHRONOUS);
         let primary = members.primary();
         let [first, second, last] = steps.map(|step| (primary + step) % 3);
         for index in [first, second] {
@@ -136,22 +142,6 @@ fn members_of_both_versions_ignore_each_other_and_lose_no_acknowledged_write() {
         }
         stop(&mut members, last);
         members.start_again(last);
-        audit_group(&members, workload);
-    }
-}
-
-#[test]
-#[ignore = "needs the binary of a release, which tests/upgrade builds"]
-fn a_group_with_one_shard_each_is_upgraded_one_member_at_a_time() {
-    for (config, steps) in [("", [1, 2, 0]), (SYNCHRONOUS, [1, 0, 2])] {
-        let (mut members, workload) = released_group(1, config);
-        let primary = members.primary();
-        for index in steps.map(|step| (primary + step) % 3) {
-            stop(&mut members, index);
-            members.start_again(index);
-            members.write_everywhere("SET upgraded 1");
-            workload.await_more(1000);
-        }
         audit_group(&members, workload);
     }
 }

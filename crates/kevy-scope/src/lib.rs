@@ -12,10 +12,10 @@
 extern crate alloc;
 
 mod answer;
+mod compat;
 mod config;
 mod effect;
 pub mod moving;
-mod compat;
 mod refusal;
 mod restart;
 mod table;
@@ -23,9 +23,9 @@ mod table;
 #[doc(hidden)]
 pub use answer::Stance;
 pub use answer::{Answer, Posture, Split, View};
+pub use compat::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
 pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};
-pub use compat::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
 pub use refusal::{MoveRefusal, TakeoverRefusal};
 pub use restart::{Exit, Memory};
 pub use table::{Scope, ScopeFault, ScopeIndex, ScopeTable, ScopeWarning, Touched, UNSCOPED};

@@ -251,8 +251,6 @@ impl ScopeTable {
         named.filter(|(_, id)| !is_member(id)).collect()
     }
 
-
-
     /// What an operator should know. `members`: how many there are.
     pub fn warning(&self, members: usize) -> Option<ScopeWarning> {
         let fallbacks = self.scopes.iter().any(|scope| scope.fallback.is_some());

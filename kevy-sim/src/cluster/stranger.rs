@@ -6,12 +6,13 @@ use crate::members::{Scene, name_of, settings};
 use crate::turmoil_host::{ELECTION_PORT, replication_port};
 use crate::world::{sleep, spawn, timeout};
 use bytes::BytesMut;
-use kevy_proto::election::{
-    Announcement, Envelope, Heartbeat, Message, Positions, Standing, encode_frame,
+use kevy_proto::domain::{
+    Ballot, Copy, Frame, Heartbeat, PREAMBLE, Position, Regions, Resignation, RoleName, Status,
+    Wishes,
 };
+use kevy_proto::election::{Announcement, Vote};
 use kevy_proto::group::{GroupId, Hello};
 use kevy_proto::ids::ShardId;
-use kevy_proto::replication::Epoch;
 use kevy_proto::rng::Rng;
 use std::rc::Rc;
 use tokio::io::AsyncWriteExt;
@@ -37,26 +38,38 @@ async fn intrude(play: Rc<Play>) {
     announcement.hello = Some(hello);
     for round in (1..).take_while(|_| !play.is_over()) {
         let [from, to] = [0; 2].map(|_| rng.below(members.len() as u64) as usize);
-        let envelope = Envelope {
+        let status = Status {
+            ballot: Ballot {
+                term: round,
+                vote: Vote::For(members[from].id),
+                is_trusted: true,
+                ..Ballot::lost(&"".into())
+            },
+            role: RoleName::Writer,
+            promise: None,
+            is_free: false,
+            resignation: Resignation::default(),
+            copies: Regions::uniform(
+                &"".into(),
+                Copy {
+                    position: Some(Position::default()),
+                    ..Copy::default()
+                },
+            ),
+            wishes: Wishes::default(),
+        };
+        let heartbeat = Heartbeat {
             from: members[from].id,
             to: members[to].id,
             table: membership.checksum(),
-            message: Message::Heartbeat(Heartbeat {
-                epoch: Epoch(round),
-                standing: Standing::Primary,
-                primary: Some(members[from].id),
-                round,
-                echo: None,
-                resigned: Epoch(0),
-                free: false,
-                blank: false,
-                positions: Positions::empty(1),
-                stream_port: Some(replication_port(ShardId(0))),
-            }),
+            round,
+            echo: None,
+            is_sick: false,
+            stream_port: Some(replication_port(ShardId(0))),
+            domains: vec![status],
         };
-        let mut frames = BytesMut::new();
-        announcement.encode(&envelope, &mut frames);
-        encode_frame(&envelope, &mut frames);
+        let mut frames = BytesMut::from(&PREAMBLE[..]);
+        Frame::Heartbeat(heartbeat, Box::new(announcement.clone())).encode(&mut frames);
         // The member may be down.
         let _connection = timeout(pause, async {
             let mut stream = TcpStream::connect((name_of(to), ELECTION_PORT)).await?;

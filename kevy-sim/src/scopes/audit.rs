@@ -7,9 +7,10 @@ use super::values::Kind;
 use crate::checks::Violation;
 use crate::checks::durability::{Ack, Losses};
 use crate::marks::Mark;
-use crate::members::{PROGRESS, Scene, name_of};
+use crate::members::{PROGRESS, Scene, copies_on, name_of};
 use crate::reply::{Reply, Request, request};
 use crate::world::sleep;
+use kevy_proto::domain::Contents;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -50,6 +51,7 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
     for scope in 0..play.prefixes.len() {
         check_followers(play, worker, scope).await?;
     }
+    check_leftovers(play)?;
     let lost = play.lost.borrow();
     lost.iter()
         .filter(|(scope, _, ack)| {
@@ -59,6 +61,26 @@ async fn check_rest(play: &Play, worker: &mut Worker) -> Result<(), Violation> {
                 .has_lost_a_writer_since(ack.sent)
         })
         .try_for_each(|(_, key, ack)| check_saved(play, key, *ack))
+}
+
+/// No member is left with a part of a scope, or with the file of a full sync.
+fn check_leftovers(play: &Play) -> Result<(), Violation> {
+    for (member, disk) in play.disks.borrow().iter().enumerate() {
+        let is_partial = |of: &Contents| matches!(of, Contents::Partial | Contents::Installing(_));
+        let mut copies = copies_on(disk).unwrap_or_default().0.into_iter();
+        let part = copies.find(|(_, regions)| regions.values().any(is_partial));
+        let file = disk
+            .names()
+            .into_iter()
+            .find(|name| name.starts_with("scope-"));
+        if let Some(left) = file.or(part.map(|part| format!("{part:?}"))) {
+            return Err(Violation::new(
+                "converges",
+                format!("n{member} keeps {left}"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Each member that is to follow a scope answers reads as its writer does, and so does any other that answers them.

@@ -39,7 +39,8 @@ use clients::Ledger;
 use kevy_node::events::NodeEvent;
 use kevy_node::settings::Settings;
 use kevy_node::shard::ShardConfig;
-use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeState};
+use kevy_proto::domain::State;
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_scope::{ScopeTable, UNSCOPED};
 use observer::Observer;
 use std::cell::{Cell, RefCell};
@@ -98,9 +99,9 @@ impl Play {
         if name != SCOPE_MEMORY_FILE {
             return;
         }
-        let memory = disk.look(name, |bytes| ScopeState::decode(bytes?).ok());
+        let memory = disk.look(name, |bytes| State::decode(bytes?));
         if let Some(state) = memory {
-            self.observer.see_memory(member, &state.memory);
+            self.observer.see_memory(member, &state);
         } else {
             let what = format!("n{member} wrote a damaged {name}");
             self.accuse(Violation::new("what members say", what));
@@ -235,14 +236,12 @@ impl Scene for Play {
         self.observer.lost(at, member, loss, |scope| {
             let others = (0..self.options().members).filter(|other| *other != member);
             let mut copies = others.map(|other| self.copy_of(other, scope));
-            !copies.any(|copy| copy.complete.is_some() || copy.is_loading)
+            copies.all(|copy| copy.is_none())
         });
     }
 
     fn has_standby(&self, scope: usize, writer: usize) -> bool {
-        let others = (0..self.options().members).filter(|other| *other != writer);
-        let mut copies = others.map(|other| self.copy_of(other, scope));
-        copies.any(|copy| copy.complete >= Some(copy.newest) && !copy.is_loading)
+        self.observer.has_standby(scope, writer)
     }
 
     fn recovery_limit(&self) -> Duration {

@@ -33,8 +33,21 @@ pub const EDIT_MUTATIONS: [(Mutation, &str); 2] = [
     (Mutation::SkipMerge, "skip-merge"),
 ];
 
-/// All of them.
+/// Those whose subject is gone: they change nothing.
+const RETIRED: [Mutation; 5] = [
+    Mutation::ForgetFirstWrite,
+    Mutation::ForgetCommit,
+    Mutation::GiveAfterWrites,
+    Mutation::ApplyWhenSealed,
+    Mutation::TrustOldWords,
+];
+
+/// All that have an effect.
 pub fn mutations() -> impl Iterator<Item = (Mutation, &'static str)> {
+    named().filter(|(mutation, _)| !RETIRED.contains(mutation))
+}
+
+fn named() -> impl Iterator<Item = (Mutation, &'static str)> {
     MUTATIONS
         .into_iter()
         .chain(COPY_MUTATIONS)
@@ -43,14 +56,14 @@ pub fn mutations() -> impl Iterator<Item = (Mutation, &'static str)> {
 
 /// The mutation of this name.
 pub fn mutation_named(name: &str) -> Option<Mutation> {
-    let mut all = mutations();
+    let mut all = named();
     all.find(|(_, known)| *known == name)
         .map(|(mutation, _)| mutation)
 }
 
 /// The name of a mutation.
 pub fn name_of_mutation(mutation: Mutation) -> &'static str {
-    let mut all = mutations();
+    let mut all = named();
     all.find(|(known, _)| *known == mutation)
         .map_or("none", |(_, name)| name)
 }

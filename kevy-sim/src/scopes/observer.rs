@@ -4,7 +4,7 @@
 //! | check | what it looks at |
 //! | --- | --- |
 //! | `one_writer_per_prefix` | acknowledgements at the moment at which they are sent: nobody writes the scope in a higher term |
-//! | `ingest_all_or_nothing` | what is remembered durably: a source gives a scope away only when its target has all of it; a target takes it only then, and then always unless the scope was taken over |
+//! | `ingest_all_or_nothing` | the target of a move begins to write only with the source's last record |
 //! | `what members say` | files that are damaged or that nobody knows |
 
 use super::takeovers::Takeovers;
@@ -14,11 +14,12 @@ use crate::members::{Findings, Loss, What, name_of, number_of};
 use crate::world::simulated_time;
 use kevy_member::Notice;
 use kevy_node::events::NodeEvent;
-use kevy_proto::scope::{MoveId, ScopeMemory, ScopeRecord, Term};
+use kevy_proto::domain::{Ballot, InSync, State};
+use kevy_proto::scope::Term;
 use kevy_scope::moving::{MovePhase, Outcome};
-use kevy_scope::{Effect, MoveReport, Report, Scope, ScopeTable};
+use kevy_scope::{Effect, MoveReport, Report, ScopeTable, UNSCOPED};
 use std::cell::{Ref, RefCell};
-use std::collections::BTreeSet;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,57 +40,33 @@ struct Seen {
     stands: Vec<Vec<Stand>>,
     /// By member: the scope that it moves, and where to.
     moving: Vec<Option<(usize, usize)>>,
-    /// Moves of which the target has remembered that everything is there.
-    staged: BTreeSet<MoveId>,
-    /// Moves of which the source has remembered that the scope is given away.
-    committed: BTreeSet<MoveId>,
-    /// Moves whose keys the target has begun to put in place.
-    applied: BTreeSet<MoveId>,
-    /// Scopes, with the terms in which a holder has remembered that it writes.
-    kept: BTreeSet<(usize, Term)>,
     /// By scope.
     takeovers: Vec<Takeovers>,
 }
 
-impl Seen {
-    /// Whether a majority has left a term, and a later holder has remembered that it writes.
-    fn is_taken_over(&self, scope: usize, term: Term) -> bool {
-        let terms = self.stands.iter().map(|of| of[scope].highest_term);
-        let later = terms.filter(|of| *of > term).count();
-        let is_kept = self.kept.iter().any(|(of, at)| *of == scope && *at > term);
-        is_kept && later > self.stands.len() / 2
-    }
-}
-
 /// What one member is to one scope.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Stand {
     /// What is durable.
-    record: ScopeRecord,
-    /// Of all that it has remembered. A vote stands although its member loses the file.
-    highest_term: Term,
+    ballot: Option<Ballot>,
     /// It says that it writes.
     is_open: bool,
     /// The newest term in which it did, and since when.
     opened: Option<(Term, Duration)>,
 }
 
+impl Stand {
+    fn in_sync(&self) -> Option<&InSync> {
+        self.ballot.as_ref()?.in_sync.outer().as_ref()
+    }
+}
+
 impl Observer {
     pub(super) fn new(table: ScopeTable, members: usize, marks: &Rc<Marks>) -> Self {
-        let stand = |member, scope| Stand {
-            record: unwritten(member, scope),
-            highest_term: Term(0),
-            is_open: false,
-            opened: None,
-        };
-        let stands = |member| table.iter().map(move |(_, scope)| stand(member, scope));
         let seen = Seen {
             takeovers: table.iter().map(|_| Takeovers::default()).collect(),
-            stands: (0..members)
-                .map(|member| stands(member).collect())
-                .collect(),
+            stands: vec![vec![Stand::default(); table.len()]; members],
             moving: vec![None; members],
-            ..Seen::default()
         };
         Self {
             table,
@@ -120,18 +97,33 @@ impl Observer {
         Ref::map(self.seen.borrow(), |seen| &seen.takeovers[scope])
     }
 
+    /// What the files of members call a scope.
+    pub(super) fn stem(&self, scope: usize) -> &str {
+        self.prefix(scope).trim_end_matches(UNSCOPED)
+    }
+
+    /// Whether the in-sync set of `writer` has a member that may take over.
+    pub(super) fn has_standby(&self, scope: usize, writer: usize) -> bool {
+        let (index, row) = self.table.iter().nth(scope).expect("it is in the table");
+        let may_stand = |id| {
+            self.table.unscoped() == Some(index) || row.writer == id || row.fallback == Some(id)
+        };
+        let seen = self.seen.borrow();
+        let set = seen.stands[writer][scope].in_sync();
+        set.is_some_and(|set| set.followers.iter().any(|(id, _)| may_stand(*id)))
+    }
+
     /// Why what members remember is not at rest; nothing if it is.
     pub(super) fn unrest(&self) -> Option<String> {
         let seen = self.seen.borrow();
+        let held = |stand: &Stand| Some((stand.ballot.as_ref()?.term, stand.in_sync()?.writer));
         for scope in 0..self.table.len() {
-            let records = || seen.stands.iter().map(|of_member| &of_member[scope].record);
-            let first = &seen.stands[0][scope].record;
-            let is_at_rest = |record: &ScopeRecord| {
-                let held = (record.term, record.holder) == (first.term, first.holder);
-                held && record.staged.is_none() && !record.leftover
-            };
-            if let Some(record) = records().find(|record| !is_at_rest(record)) {
-                return Some(format!("{record:?}, where n0 has {first:?}"));
+            let all: Vec<_> = seen.stands.iter().map(|of| held(&of[scope])).collect();
+            if all.iter().any(|of| of.is_none() || *of != all[0]) {
+                return Some(format!(
+                    "the terms and writers of '{}' are {all:?}",
+                    self.prefix(scope)
+                ));
             }
         }
         None
@@ -161,21 +153,27 @@ impl Observer {
         let (takeovers, now) = (&mut self.seen.borrow_mut().takeovers, simulated_time());
         match *notice {
             Notice::Wrote(scope, end) => {
-                if takeovers[scope.index()].wrote(member, end, now)
-                    && self.table.unscoped() == Some(scope)
-                {
+                let takeovers = &mut takeovers[scope.index()];
+                if let Some(missed) = takeovers.missed_by_target(member, end) {
+                    let what = format!(
+                        "n{member} takes '{}' without {missed:?}",
+                        self.prefix(scope.index())
+                    );
+                    self.findings.accuse("ingest_all_or_nothing", &what);
+                }
+                if takeovers.wrote(member, end, now) && self.table.unscoped() == Some(scope) {
                     self.marks.meet(Mark::UnscopedTakenOver);
+                } else if takeovers.follows_takeover(end) {
+                    self.marks.meet(Mark::FallbackWrote);
                 }
             }
             Notice::Applied(scope, position) => {
                 takeovers[scope.index()].applied(member, position, now);
             }
-            Notice::Subscribed(scope, is_full) => {
+            Notice::Subscribed(_, is_full) => {
                 self.findings
                     .note(member, What::Says(format!("{notice:?}")));
-                if is_full {
-                    takeovers[scope.index()].began_full_sync(member);
-                } else {
+                if !is_full {
                     self.marks.meet(Mark::FollowerResumed);
                 }
             }
@@ -198,10 +196,8 @@ impl Observer {
             Effect::Closed { scope } => {
                 self.seen.borrow_mut().stands[member][scope.index()].is_open = false;
             }
-            Effect::ApplyStage { id, scope } => {
-                let mut seen = self.seen.borrow_mut();
-                seen.applied.insert(*id);
-                seen.takeovers[scope.index()].moved(member);
+            Effect::ApplyStage { scope, .. } => {
+                self.seen.borrow_mut().takeovers[scope.index()].moved(member);
             }
             Effect::MoveEnded { report } => self.end_move(member, report),
             Effect::Report(Report::GaveBack { .. }) => self.marks.meet(Mark::WriterReturned),
@@ -213,12 +209,22 @@ impl Observer {
     }
 
     fn end_move(&self, member: usize, report: &MoveReport) {
-        self.seen.borrow_mut().moving[member] = None;
+        if let Some((scope, to)) = self.seen.borrow_mut().moving[member].take()
+            && let Some((_, row)) = self.table.iter().nth(scope)
+            && report.outcome == Outcome::Committed
+            && row.writer.as_str() == name_of(to)
+            && row
+                .fallback
+                .is_some_and(|id| id.as_str() == name_of(member))
+        {
+            self.marks.meet(Mark::HandedBack);
+        }
         self.marks.meet(match (&report.outcome, report.phase) {
             (Outcome::Committed, _) => Mark::MoveCommitted,
             (_, MovePhase::Quiescing) => Mark::MoveOffQuiescing,
-            (_, MovePhase::Beginning) => Mark::MoveOffBeginning,
-            (_, MovePhase::Reading | MovePhase::Sending { .. }) => Mark::MoveOffSending,
+            (_, MovePhase::Beginning | MovePhase::Reading | MovePhase::Sending { .. }) => {
+                Mark::MoveOffSending
+            }
             (_, MovePhase::Sealing) => Mark::MoveOffSealing,
             (_, MovePhase::Committing) => return,
         });
@@ -249,85 +255,24 @@ impl Observer {
     // ---- what they remember --------------------------------------------------------------------------------------------
 
     /// A member has made this durable.
-    pub(super) fn see_memory(&self, member: usize, memory: &ScopeMemory) {
-        for (scope, row) in self.table.iter() {
-            let mut records = memory.scopes.iter();
-            let record = records.find(|record| record.prefix == row.prefix);
-            let record = record.cloned().unwrap_or_else(|| unwritten(member, row));
-            self.see_record(member, scope.index(), &record);
-        }
-    }
-
-    fn see_record(&self, member: usize, scope: usize, record: &ScopeRecord) {
-        let mut seen = self.seen.borrow_mut();
-        let stand = &mut seen.stands[member][scope];
-        let before = std::mem::replace(&mut stand.record, record.clone());
-        stand.highest_term = stand.highest_term.max(record.term);
-        if record.holder.as_str() == name_of(member) && record.data == Some(record.term) {
-            seen.kept.insert((scope, record.term));
-        }
-        if wrote_after_taking_over(member, record) && !wrote_after_taking_over(member, &before) {
-            self.marks.meet(Mark::FallbackWrote);
-        }
-        drop(seen);
-        if before == *record {
-            return;
-        }
-        let text = format!("remembers {}", in_short(record));
-        self.findings.note(member, What::Says(text));
-        self.see_commit(member, scope, &before, record);
-        self.see_stage(member, scope, &before, record);
-    }
-
-    fn see_commit(&self, member: usize, scope: usize, before: &ScopeRecord, record: &ScopeRecord) {
-        let Some(given) = record.given.filter(|given| before.given != Some(*given)) else {
-            return;
-        };
-        let Some(id) = given.by_move else {
-            return;
-        };
-        let mut seen = self.seen.borrow_mut();
-        seen.committed.insert(id);
-        let is_staged = seen.staged.contains(&id);
-        drop(seen);
-        let (prefix, to) = (self.prefix(scope), given.to);
-        if !is_staged {
-            let what = format!("n{member} gives '{prefix}' to {to}, which has not all of it");
-            self.findings.accuse("ingest_all_or_nothing", &what);
-        }
-        let row = self.table.iter().nth(scope).map(|(_, row)| row);
-        let fallback = row.and_then(|row| row.fallback);
-        let is_fallback = fallback.is_some_and(|id| id.as_str() == name_of(member));
-        if is_fallback && row.is_some_and(|row| row.writer == to) {
-            self.marks.meet(Mark::HandedBack);
-        }
-    }
-
-    fn see_stage(&self, member: usize, scope: usize, before: &ScopeRecord, record: &ScopeRecord) {
-        let mut seen = self.seen.borrow_mut();
-        if let Some(staged) = record.staged {
-            seen.staged.insert(staged.id);
-        }
-        let Some(staged) = before
-            .staged
-            .filter(|staged| record.staged != Some(*staged))
-        else {
-            return;
-        };
-        // Its data alone does not tell: it may have taken the scope over meanwhile, or in the same step.
-        let is_taken = seen.applied.contains(&staged.id) && record.data >= Some(staged.term);
-        let is_committed = seen.committed.contains(&staged.id);
-        // After a take-over the audit of acknowledged writes answers for the keys, and the move has no term left to give.
-        let is_void = !is_taken && seen.is_taken_over(scope, staged.term);
-        drop(seen);
-        if is_taken != is_committed && !is_void {
-            let prefix = self.prefix(scope);
-            let what = if is_taken {
-                format!("n{member} takes '{prefix}', which was not given away")
-            } else {
-                format!("n{member} forgets '{prefix}', which was given to it")
+    pub(super) fn see_memory(&self, member: usize, state: &State) {
+        for (scope, stand) in self.seen.borrow_mut().stands[member].iter_mut().enumerate() {
+            let ballot = state
+                .ballots
+                .iter()
+                .find(|of| **of.in_sync.stem() == *self.stem(scope));
+            let before = std::mem::replace(&mut stand.ballot, ballot.cloned());
+            let Some(ballot) = ballot.filter(|ballot| before.as_ref() != Some(ballot)) else {
+                continue;
             };
-            self.findings.accuse("ingest_all_or_nothing", &what);
+            let text = format!("remembers '{}' {}", self.prefix(scope), in_short(ballot));
+            if before.is_some_and(|before| before.term > ballot.term) {
+                self.findings.accuse(
+                    "one_writer_per_prefix",
+                    &format!("n{member} goes back, and {text}"),
+                );
+            }
+            self.findings.note(member, What::Says(text));
         }
     }
 
@@ -382,22 +327,17 @@ impl Observer {
         is_only_copy: impl Fn(usize) -> bool,
     ) {
         let seen = &mut *self.seen.borrow_mut();
-        for (scope, row) in self.table.iter() {
-            let scope = scope.index();
-            let is_holder = seen.stands.iter().any(|stands| {
-                let record = &stands[scope].record;
-                record
-                    .given
-                    .map_or(record.holder, |given| given.to)
-                    .as_str()
-                    == name_of(member)
-            });
+        for scope in 0..self.table.len() {
+            let mut sets = seen
+                .stands
+                .iter()
+                .filter_map(|stands| stands[scope].in_sync());
+            let is_holder = sets.any(|set| set.writer.as_str() == name_of(member));
             let is_gone = loss != Loss::State && is_only_copy(scope);
             seen.takeovers[scope].lost_copy(member, at, is_holder, is_gone);
-            let record = &mut seen.stands[member][scope].record;
-            record.staged = None;
+
             if loss != Loss::Data {
-                *record = unwritten(member, row);
+                seen.stands[member][scope].ballot = None;
             }
         }
     }
@@ -422,27 +362,20 @@ impl Observer {
     }
 }
 
-/// What a member remembers of a scope when there is nothing to remember.
-fn unwritten(member: usize, scope: &Scope) -> ScopeRecord {
-    let mut record = ScopeRecord::new(scope.prefix.clone(), Term(0), scope.writer);
-    let is_writer = scope.writer.as_str() == name_of(member);
-    record.data = is_writer.then_some(Term(0));
-    record
-}
-
-/// Whether a member holds a scope that it has taken over, and has accepted writes since.
-fn wrote_after_taking_over(member: usize, record: &ScopeRecord) -> bool {
-    let holds = record.holder.as_str() == name_of(member) && record.given.is_none();
-    holds && record.over.is_some() && record.data == Some(record.term)
-}
-
-fn in_short(record: &ScopeRecord) -> String {
-    let given = record.given.map(|given| (given.to, given.by_move));
-    let staged = record.staged.map(|staged| (staged.id, staged.from));
-    let (prefix, term, holder) = (&record.prefix, record.term, record.holder);
-    let (data, over, leftover) = (record.data, record.over, record.leftover);
+fn in_short(ballot: &Ballot) -> String {
+    let set = ballot.in_sync.outer().as_ref().map(|set| {
+        let followers: Vec<_> = set.followers.iter().map(|(id, _)| id.as_str()).collect();
+        format!(
+            ", set {}.{} of {} with {followers:?} at {}",
+            set.start.term, set.version, set.writer, set.end.offset
+        )
+    });
+    let trust = if ballot.is_trusted { "" } else { ", untrusted" };
     format!(
-        "'{prefix}' term {term} {holder} given {given:?} staged {staged:?} data {data:?} over {over:?} leftover {leftover}"
+        "term {}, vote {:?}{trust}{}",
+        ballot.term,
+        ballot.vote,
+        set.unwrap_or_default()
     )
 }
 

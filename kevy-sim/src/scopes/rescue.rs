@@ -2,10 +2,10 @@
 
 use super::{Play, options};
 use crate::marks::Operation;
-use crate::members::{Scene, Visitor, What};
+use crate::members::{Scene, Visitor, What, copies_on};
 use crate::reply::{Reply, request};
 use crate::world::sleep;
-use kevy_proto::scope::{CopyState, SCOPE_MEMORY_FILE, ScopeState};
+use kevy_proto::domain::{Contents, Position};
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,13 +14,19 @@ const CLIENT: u32 = 702;
 const LOOKS_EVERY: Duration = Duration::from_millis(500);
 
 impl Play {
-    /// What a member's disk records of its copy of a scope.
-    pub(super) fn copy_of(&self, member: usize, scope: usize) -> CopyState {
-        let (disks, name) = (self.disks.borrow(), self.name_of_scope(scope));
-        let state = disks[member].look(SCOPE_MEMORY_FILE, |bytes| ScopeState::decode(bytes?).ok());
-        let mut copies = state.into_iter().flat_map(|state| state.copies);
-        let found = copies.find(|(prefix, _)| prefix.as_str() == name);
-        found.map(|(_, copy)| copy).unwrap_or_default()
+    /// The position of a member's copy of a scope, by its log. Keys of unknown state have the lowest, and no keys have none.
+    pub(super) fn copy_of(&self, member: usize, scope: usize) -> Option<Position> {
+        let copies = copies_on(&self.disks.borrow()[member])?;
+        let (_, regions) = copies
+            .0
+            .iter()
+            .find(|(_, of)| **of.stem() == *self.observer.stem(scope))?;
+        match regions.outer() {
+            Contents::Empty => None,
+            Contents::Unknown | Contents::Partial => Some(Position::default()),
+            Contents::Whole(history) => Some(history.position()),
+            Contents::Installing(spool) => Some(spool.history.position()),
+        }
     }
 }
 
@@ -33,18 +39,16 @@ pub(super) async fn rescue(play: Rc<Play>) {
     sleep(Duration::from_secs(5) + options::timing(&play.options()).down_after * 2).await;
     while !play.is_over() {
         for scope in 0..play.prefixes.len() {
-            let mut members: Vec<_> = (0..play.options().members).collect();
-            members.sort_by_key(|member| {
-                let copy = play.copy_of(*member, scope);
-                Reverse((copy.complete, copy.is_loading))
-            });
+            let is_vacant = || {
+                play.observer.writer(scope).is_none()
+                    && play.observer.takeovers(scope).is_orphaned()
+            };
+            let mut members: Vec<_> = (0..play.options().members)
+                .filter(|_| is_vacant())
+                .collect();
+            members.sort_by_cached_key(|member| Reverse(play.copy_of(*member, scope)));
             for member in members {
-                if play.observer.writer(scope).is_some()
-                    || !play.observer.takeovers(scope).is_orphaned()
-                {
-                    break;
-                }
-                if take_over(&mut visitor, member, scope).await {
+                if !is_vacant() || take_over(&mut visitor, member, scope).await {
                     break;
                 }
             }

@@ -17,11 +17,13 @@ pub(super) struct Takeovers {
     streams: BTreeMap<u64, BTreeMap<u64, Duration>>,
     /// Who has begun the last stream.
     writer: Option<usize>,
+    /// Where that stream ends.
+    end: Option<StreamPosition>,
     /// When each stream began, and who began it.
     starts: Vec<(Duration, usize)>,
     /// To whom the scope was moved since.
     moved_to: Option<usize>,
-    /// By member, what it has received since its last full sync.
+    /// By member, what it has received since it last lost its copy.
     received: BTreeMap<usize, Vec<Received>>,
     history: Vec<Takeover>,
     /// How often the writer has changed, for whatever reason.
@@ -38,6 +40,7 @@ pub(super) struct Takeovers {
 
 #[derive(Clone, Copy, Debug)]
 struct Received {
+    position: StreamPosition,
     at: Duration,
     /// It had every write that was acknowledged up to this time.
     up_to: Duration,
@@ -59,6 +62,9 @@ impl Takeovers {
             .entry(end.stream)
             .or_default()
             .insert(end.offset, now);
+        if is_new || self.end.is_some_and(|last| last.stream == end.stream) {
+            self.end = Some(end);
+        }
         if !is_new {
             return false;
         }
@@ -115,18 +121,38 @@ impl Takeovers {
         self.writer_lost_at >= Some(at)
     }
 
-    pub(super) fn began_full_sync(&mut self, member: usize) {
-        self.received.remove(&member);
+    /// If `start` begins the stream of a move's target: the source's last record, unless the target has received it.
+    pub(super) fn missed_by_target(
+        &self,
+        member: usize,
+        start: StreamPosition,
+    ) -> Option<StreamPosition> {
+        if self.moved_to != Some(member) || self.streams.contains_key(&start.stream) {
+            return None;
+        }
+        let last = self.received.get(&member).and_then(|all| all.last());
+        self.end.filter(|end| {
+            last.is_none_or(|of| {
+                of.position.stream != end.stream || of.position.offset < end.offset
+            })
+        })
+    }
+
+    /// Whether the record `end` is the first write of a member that has taken over.
+    pub(super) fn follows_takeover(&self, end: StreamPosition) -> bool {
+        let last = self.history.last().map(|of| (of.at, of.member));
+        last == self.starts.last().copied() && self.streams[&end.stream].len() == 2
     }
 
     pub(super) fn applied(&mut self, member: usize, position: StreamPosition, now: Duration) {
         let ends = self.streams.get(&position.stream);
         if let Some((_, up_to)) = ends.and_then(|ends| ends.range(..=position.offset).next_back()) {
             let (at, up_to) = (now, *up_to);
-            self.received
-                .entry(member)
-                .or_default()
-                .push(Received { at, up_to });
+            self.received.entry(member).or_default().push(Received {
+                position,
+                at,
+                up_to,
+            });
         }
     }
 
@@ -163,16 +189,15 @@ impl Takeovers {
                         holder: Some(*member),
                     })
                 };
-                // A full sync ends with a sync of the log.
+                // A follower resumes after a power loss, and receives again what that has taken.
                 let kept = received
                     .iter()
-                    .skip(1)
-                    .take_while(|of| !is_unsynced(of))
-                    .count();
-                let has_lost_power = kept + 1 < received.len();
-                let lacks = received
-                    .get(kept)
-                    .map_or(*is_forced, |last| last.up_to < ack.received);
+                    .rfind(|of| !is_unsynced(of))
+                    .map(|of| of.up_to);
+                let has_lost_power = received
+                    .iter()
+                    .any(|of| Some(of.up_to) > kept && is_unsynced(of));
+                let lacks = kept.map_or(*is_forced || has_lost_power, |up_to| up_to < ack.received);
                 lacks && (!is_synchronous || has_lost_power || *is_forced)
             },
         )

@@ -12,6 +12,7 @@ mod file;
 mod gray;
 mod listen;
 mod mesh;
+mod overhearing;
 mod shard_host;
 mod starting;
 mod table;

@@ -6,12 +6,12 @@ use super::Process;
 use super::connecting;
 use super::connection::Connection;
 use super::ending::Ending;
+use super::overhearing::Overheard;
 use super::table::{Entry, Table};
 use crate::marks::Mark;
 use crate::moving::Mover;
 use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
-use bytes::{Buf, BytesMut};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
     Clock, Door, Event, KeepAlive, Load, Mesh, Patience, Peer, Received, Sent, Slot, Spread,
@@ -19,7 +19,6 @@ use kevy_node::host::{
 };
 use kevy_node::message::Message;
 use kevy_node::shard::Injection;
-use kevy_proto::election::decode_frame;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Now;
@@ -48,7 +47,7 @@ pub struct ShardHost {
     /// Other shards owed it replies when this turn began.
     expects_messages: bool,
     /// What was said over connections of elections and is no whole message yet.
-    said: BTreeMap<Slot, BytesMut>,
+    said: BTreeMap<Slot, Overheard>,
     /// Connections that are being made.
     connecting: Rc<Cell<usize>>,
 }
@@ -151,19 +150,7 @@ impl ShardHost {
         let Some(listen) = &self.process.hooks.on_election else {
             return;
         };
-        let said = self.said.entry(slot).or_default();
-        said.extend_from_slice(bytes);
-        loop {
-            match decode_frame(said) {
-                Ok(Some((envelope, length))) => {
-                    said.advance(length);
-                    listen(&envelope);
-                }
-                Ok(None) => return,
-                // Whoever reads it closes the connection.
-                Err(_) => return said.clear(),
-            }
-        }
+        self.said.entry(slot).or_default().take(bytes, &**listen);
     }
 
     fn table(&self) -> RefMut<'_, Table> {

@@ -16,7 +16,6 @@ const HINTS: &[(&str, u64)] = &[
     ("early-publication", 13),
     ("forget-down-after", 5),
     ("forget-down-after", 8),
-    ("forget-first-write", 52),
     ("forgotten-address", 10),
     ("forgotten-members", 25),
     ("give-after-writes", 4),

@@ -111,10 +111,7 @@ fn followers_resume_after_a_restart_of_all_and_survive_the_writer() {
     for index in [B, C] {
         members.signal(index, Signal::TERM);
         let log = members.await_exit(index);
-        assert!(
-            !log.to_lowercase().contains("full sync"),
-            "{log}"
-        );
+        assert!(!log.to_lowercase().contains("full sync"), "{log}");
     }
 }
 

@@ -222,7 +222,9 @@ impl Domain {
             return false;
         }
         let heard = self.heard[index].as_ref();
-        let position = heard.filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status)).and_then(|heard| heard.status.copies.get(stem).position);
+        let position = heard
+            .filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status))
+            .and_then(|heard| heard.status.copies.get(stem).position);
         let (waited, timing) = (
             peers.now.saturating_since(state.progress_at),
             peers.timing(),
@@ -232,8 +234,7 @@ impl Domain {
         }
         // Its last heartbeat may be out of date. A successor is known to have everything.
         let may_be_ahead = heard.is_none_or(|heard| {
-            let is_follower = heard.status.role != RoleName::Recovering
-                && position.is_some();
+            let is_follower = heard.status.role != RoleName::Recovering && position.is_some();
             is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)
         });
         may_be_ahead
@@ -263,7 +264,11 @@ impl Domain {
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts && !is_ignored && is_usable(peers, status) && status.role != RoleName::Recovering).then_some(report)
+            (counts
+                && !is_ignored
+                && is_usable(peers, status)
+                && status.role != RoleName::Recovering)
+                .then_some(report)
         });
         let own = Report {
             index: peers.own(),

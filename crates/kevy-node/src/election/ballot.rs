@@ -95,13 +95,14 @@ impl Elector {
         let now = self.now(env);
         if self.identity.is_busy() {
             self.identity.handle_disk(result, now);
+            self.has_news = true;
         } else if let Writing::UnderWay(ballot) = self.ballot {
             match result {
                 Ok(_) => {
                     self.ballot = Writing::Nothing;
                     self.doing = None;
-                    let positions = self.positions();
-                    self.election.handle_persisted(&ballot, positions, now);
+                    self.domain_mut()
+                        .handle_stored(super::machine::from_file(&ballot));
                 }
                 Err(fault) => {
                     tracing::error!(

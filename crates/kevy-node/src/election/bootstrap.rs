@@ -3,7 +3,7 @@
 //! primary that has brought data.
 
 use super::Elector;
-use crate::peers::Peers;
+use super::machine::position_of;
 use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
@@ -22,6 +22,7 @@ pub(super) struct Bootstrap {
     may_have_data: bool,
     /// A first scope was taken back, and this member knows no primary yet: since when it has not heard a member with scopes.
     taken_back: Option<Instant>,
+    has_reported_scopes: bool,
 }
 
 impl Bootstrap {
@@ -42,7 +43,17 @@ impl Bootstrap {
             branches,
             unrelated: Vec::new(),
             may_have_data: true,
+            has_reported_scopes: false,
             taken_back,
+        }
+    }
+
+    pub(super) fn note_member_with_scopes(&mut self, id: NodeId, now: Instant) {
+        self.taken_back = self.taken_back.map(|_| now);
+        if !std::mem::replace(&mut self.has_reported_scopes, true) {
+            tracing::warn!(
+                "Member {id} has [cluster] scopes, and takes no part in elections until all have the same setting"
+            );
         }
     }
 
@@ -61,32 +72,47 @@ impl Elector {
     /// Whether this member does not stand, because it is empty and another may have the data with which the group has formed.
     pub(super) fn awaits_data(&self) -> bool {
         self.bootstrap.may_have_data
-            && self.election.epoch() > Epoch(0)
-            && self.election.may_lack_first_entries()
+            && self.epoch() > Epoch(0)
+            && self.position.offset == 0
+            && self.may_be_behind()
     }
 
     /// Whether this member does not stand, because a first scope was taken back and the last primary may have more.
     pub(super) fn awaits_last_primary(&self) -> bool {
-        self.election.epoch() > Epoch(0)
-            && self.bootstrap.taken_back.is_some()
-            && self.election.may_be_behind()
+        self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
+    }
+
+    /// Whether another voter is ahead of this member, or is not heard.
+    fn may_be_behind(&self) -> bool {
+        let mut voters = self
+            .members()
+            .others()
+            .filter(|index| self.members().quorum().is_voter(*index));
+        voters.any(|index| {
+            self.position_at(index)
+                .is_none_or(|theirs| theirs > position_of(self.position))
+        })
     }
 
     /// Allows the first election once all members were heard, and their data is of one history. Returns whether this member
     /// must not stand.
-    pub(super) fn drive_bootstrap(&mut self, peers: &Peers, now: Instant) -> bool {
-        let (election, bootstrap) = (&self.election, &mut self.bootstrap);
-        if election.epoch() > Epoch(0) {
+    pub(super) fn drive_bootstrap(&mut self, now: Instant) -> bool {
+        let is_anyone_ahead = self
+            .members()
+            .others()
+            .any(|index| self.position_at(index) > Some(position_of(self.position)));
+        let (epoch, primary, bootstrap) = (self.epoch(), self.primary(), &mut self.bootstrap);
+        if epoch > Epoch(0) {
             bootstrap.branches.clear();
             bootstrap.unrelated.clear();
-            let patience = election.config().timing.down_after * TAKE_BACK_PATIENCE;
-            let since = bootstrap.taken_back.map(|at| at.max(peers.unreadable_at()));
-            bootstrap.taken_back =
-                since.filter(|at| now < *at + patience && election.primary().is_none());
+            let patience = self.group.peers().config().timing.down_after * TAKE_BACK_PATIENCE;
+
+            bootstrap.taken_back = bootstrap
+                .taken_back
+                .filter(|at| now < *at + patience && primary.is_none());
             return self.awaits_last_primary() || self.awaits_data();
         }
-        let (membership, mut holders, mut are_all_heard) =
-            (&election.config().membership, Vec::new(), true);
+        let (membership, mut holders, mut are_all_heard) = (&self.membership, Vec::new(), true);
         for (member, heard) in membership.members().iter().zip(self.discovery.heard()) {
             match heard {
                 _ if member.id == membership.own().id => {
@@ -94,14 +120,12 @@ impl Elector {
                 }
                 Some(heard) => holders.push((member.id, &heard.branches)),
                 None if !membership.configured().contains(&member.id) => {}
-                // Release f312852 sends only heartbeats.
-                None => are_all_heard &= election.stream_port(&member.id).is_some(),
+                None => are_all_heard = false,
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
         // A candidate announces no branches any more, and that may be read before its epoch.
-        bootstrap.may_have_data =
-            !are_all_heard || !holders.is_empty() || election.is_anyone_ahead();
+        bootstrap.may_have_data = !are_all_heard || !holders.is_empty() || is_anyone_ahead;
         let are_related = holders.iter().all(|(_, one)| {
             holders
                 .iter()

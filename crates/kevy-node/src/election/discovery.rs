@@ -2,7 +2,9 @@
 
 use super::{Context, Elector};
 use crate::group::{FAILOVER_TIMEOUT, IN_PROGRESS, NO_REPLICA, Status};
-use kevy_proto::election::{Announcement, Envelope};
+use kevy_elect::group::Duty;
+use kevy_proto::election::Announcement;
+use kevy_proto::replication::{Address, Members};
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 
@@ -10,17 +12,12 @@ impl Elector {
     pub(super) fn take_announcement(
         &mut self,
         cx: &mut Context<'_>,
-        envelope: &Envelope,
+        from: usize,
         announcement: Announcement,
     ) {
-        let membership = &self.election.config().membership;
-        let is_ours = envelope.to == membership.own().id && envelope.table == membership.checksum();
-        let Some(from) = membership.index_of(&envelope.from).filter(|_| is_ours) else {
-            return;
-        };
         let (token, now) = (announcement.keep_alive, cx.env.clock());
         cx.env.keep_alives().hear(from, token, now);
-        if self.discovery.hear(from, announcement) == Some(self.election.epoch()) && self.leads() {
+        if self.discovery.hear(from, announcement) == Some(self.epoch()) && self.leads() {
             // The client was answered by the member that it asked.
             _ = self.hand_over_to_best(cx);
         }
@@ -31,9 +28,8 @@ impl Elector {
         if self.leads() {
             return self.hand_over_to_best(cx);
         }
-        let (epoch, now) = (self.election.epoch(), cx.env.clock());
-        let is_asked =
-            self.election.primary().is_some() && self.discovery.request_failover(epoch, now);
+        let (epoch, now) = (self.epoch(), cx.env.clock());
+        let is_asked = self.primary().is_some() && self.discovery.request_failover(epoch, now);
         is_asked.then_some(()).ok_or(IN_PROGRESS)
     }
 
@@ -41,10 +37,8 @@ impl Elector {
         if self.is_changing_role(cx.replication) || cx.replication.is_replica() {
             return Err(IN_PROGRESS);
         }
-        let best = self
-            .election
-            .best_follower(|id| self.is_healthy(cx.peers, id));
-        let id = best.filter(|_| self.election.may_acknowledge(cx.env.clock()));
+        let best = self.best_follower(cx.peers);
+        let id = best.filter(|_| self.domain().may_acknowledge(cx.env.clock()));
         let id = id.ok_or(NO_REPLICA)?;
         let (host, port) = self.client_address(id).ok_or(NO_REPLICA)?;
         tracing::info!(
@@ -58,26 +52,21 @@ impl Elector {
 
     /// The group as this member sees it. It is primary only while it can accept writes.
     pub(crate) fn group_status(&self, is_replica: bool, now: Instant) -> Status {
-        let (election, membership) = (&self.election, &self.election.config().membership);
-        let writes = !is_replica && election.may_acknowledge(now);
-        let primary = election.primary().and_then(|id| membership.index_of(&id));
-        let is_up = |index: &usize| {
-            let id = &membership.members()[*index].id;
-            // A member that was never heard has announced no port, and is not down yet.
-            !election.is_down(id) && election.stream_port(id).is_some()
-        };
+        let (membership, primary) = (&self.membership, self.primary());
+        let writes = !is_replica && self.domain().may_acknowledge(now);
+        let is_up = |index: &usize| self.status(*index).is_some();
         let is_removed = |at: &usize| {
             self.identity
                 .members()
                 .is_removed(&membership.members()[*at].id)
         };
         Status {
-            epoch: election.epoch().0,
+            epoch: self.epoch().0,
             primary: primary.filter(|index| writes || *index != membership.own_index()),
             up: membership.others().filter(is_up).map(|at| 1 << at).sum(),
             embedded: 0,
             is_editing: false,
-            is_handing_over: self.is_handing_over || self.is_opening(),
+            is_handing_over: self.handover.is_some() || self.domain().duty() == Duty::Open,
             removed: membership
                 .others()
                 .filter(is_removed)
@@ -85,6 +74,39 @@ impl Elector {
                 .sum(),
             announcements: self.discovery.changes(),
         }
+    }
+
+    /// Keeps what replicas outside the group are told up to date. Once a turn, before anything is sent.
+    pub(crate) fn describe_members(&self, cx: &mut Context<'_>) {
+        let peers = self.members();
+        let address_of = |index: usize| {
+            let port = if index == peers.own() {
+                peers.config().stream_port
+            } else {
+                peers.stream_port(index)
+            };
+            let host = self.membership.members()[index]
+                .host
+                .trim_matches(['[', ']'])
+                .into();
+            Some(Address {
+                host,
+                port: port.filter(|_| peers.quorum().is_voter(index))?,
+            })
+        };
+        cx.replication.describe_members(
+            cx.env,
+            self.domain().may_acknowledge(cx.env.now().monotonic),
+            || {
+                let mut members = Members::default();
+                (members.epoch, members.primary) =
+                    (self.epoch(), self.primary().and_then(address_of));
+                members.addresses = (0..self.membership.members().len())
+                    .filter_map(address_of)
+                    .collect();
+                members
+            },
+        );
     }
 
     /// What each member has announced, by its place in the table.

@@ -1,11 +1,14 @@
 //! An elected primary hands its role to another member.
 
+use super::machine::position_of;
+use super::report::publish;
 use super::{Context, Elector};
 use crate::base::Caller;
 use crate::group::FailoverState;
 use crate::peers::Peers;
 use crate::replication::{Replication, RoleWish, ShardMessage};
-use kevy_elect::{HandoverRefused, Member};
+use kevy_elect::{Effect, Member};
+use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
@@ -26,6 +29,24 @@ pub(crate) enum Succession {
     Possible,
     /// There are no elections, or too few members are left.
     Impossible,
+}
+
+/// A hand-over, from when writes have stopped until the target leads.
+#[derive(Debug)]
+pub(super) struct Handover {
+    target: usize,
+    caller: Option<Caller>,
+    since: Instant,
+    /// When the target must have caught up, or have been elected.
+    until: Instant,
+    /// When the target is next asked how far it is. It is `None` once this member has resigned.
+    probe_at: Option<Instant>,
+}
+
+impl Handover {
+    pub(super) fn deadline(&self) -> Instant {
+        self.probe_at.map_or(self.until, |at| at.min(self.until))
+    }
 }
 
 impl Elector {
@@ -56,7 +77,7 @@ impl Elector {
         address: String,
         timeout: Duration,
     ) {
-        let index = self.election.config().membership.index_of(&id);
+        let index = self.membership.index_of(&id);
         if index.is_some_and(|at| self.discovery.is_sick(at)) {
             return cx.replication.refuse_change(caller, SICK_TARGET);
         }
@@ -64,16 +85,49 @@ impl Elector {
     }
 
     fn other_members(&self) -> impl Iterator<Item = &Member> {
-        let membership = &self.election.config().membership;
+        let membership = &self.membership;
         membership
             .members()
             .iter()
             .filter(|member| member.id != membership.own().id)
     }
 
-    pub(super) fn is_reachable(&self, peers: &Peers, id: &NodeId) -> bool {
-        let index = self.election.config().membership.index_of(id);
-        !self.election.is_down(id) && index.is_some_and(|index| peers.is_open(index))
+    fn is_reachable(&self, peers: &Peers, index: usize) -> bool {
+        self.status(index).is_some() && peers.is_open(index)
+    }
+
+    /// The followers that could be elected, each with the round that it has last answered and its position.
+    fn followers(
+        &self,
+        peers: &Peers,
+    ) -> impl Iterator<Item = (Instant, kevy_proto::domain::Position, NodeId)> {
+        let would_stand = |index: &usize| {
+            self.status(*index)
+                .is_some_and(|status| status.wishes.priority.is_some())
+        };
+        let able = self
+            .members()
+            .others()
+            .filter(|index| peers.is_open(*index))
+            .filter(would_stand);
+        able.filter_map(|index| {
+            Some((
+                self.domain().lease().granted_at(index)?,
+                self.position_at(index)?,
+                self.members().id(index),
+            ))
+        })
+    }
+
+    /// The best target of a hand-over: the furthest of the followers that have answered lately.
+    pub(super) fn best_follower(&self, peers: &Peers) -> Option<NodeId> {
+        let (latest, ..) = self.followers(peers).max()?;
+        let recent = self
+            .followers(peers)
+            .filter(|(at, ..)| latest <= *at + self.members().config().timing.heartbeat * 2);
+        recent
+            .max_by_key(|(at, position, _)| (*position, *at))
+            .map(|(.., id)| id)
     }
 
     /// `FAILOVER` on the primary, to the member whose clients connect to `host` and `port`.
@@ -105,16 +159,15 @@ impl Elector {
     }
 
     pub(super) fn is_changing_role(&self, replication: &Replication) -> bool {
-        replication.is_changing() || self.doing.is_some() || self.is_handing_over
+        replication.is_changing() || self.doing.is_some() || self.handover.is_some()
     }
 
     pub(crate) fn failover_state(&self) -> Option<FailoverState> {
-        self.is_handing_over
-            .then_some(if self.election.role().leads() {
-                FailoverState::WaitingForSync
-            } else {
-                FailoverState::InProgress
-            })
+        self.handover.is_some().then_some(if self.leads() {
+            FailoverState::WaitingForSync
+        } else {
+            FailoverState::InProgress
+        })
     }
 
     pub(super) fn client_address(&self, id: NodeId) -> Option<(String, u16)> {
@@ -124,17 +177,17 @@ impl Elector {
 
     /// The address in `peers` of the best target for a `FAILOVER`.
     pub(crate) fn best_member(&self, peers: &Peers) -> Option<(String, u16)> {
-        let election = &self.election;
-        self.client_address(election.best_follower(|id| self.is_healthy(peers, id))?)
+        self.client_address(self.best_follower(peers)?)
     }
 
     /// Whether another member leads, or could be elected with this one's vote.
     pub(crate) fn succession(&self, peers: &Peers) -> Succession {
-        let election = &self.election;
-        let table = &election.config().membership;
-        let is_reachable = |at: &usize| self.is_reachable(peers, &table.members()[*at].id);
-        let (quorum, reachable) = (election.quorum(), || table.others().filter(is_reachable));
-        if !election.role().leads() && election.primary().is_some() {
+        let (quorum, reachable) = (self.members().quorum(), || {
+            self.members()
+                .others()
+                .filter(|index| self.is_reachable(peers, *index))
+        });
+        if !self.leads() && self.primary().is_some() {
             Succession::Complete
         } else if reachable().any(|at| quorum.is_voter(at) && !self.discovery.is_sick(at))
             && quorum.is_met(reachable())
@@ -148,14 +201,16 @@ impl Elector {
     /// For a shutdown that began at `since`: hands over to a follower that is alive and has everything, if there is one.
     pub(crate) fn seek_successor(&mut self, cx: &mut Context<'_>, since: Instant) {
         let now = self.now(cx.env);
-        if !self.election.may_acknowledge(now) {
+        if !self.domain().may_acknowledge(now) {
             return;
         }
-        self.election.probe_followers(since, now);
-        let ready: Vec<NodeId> = self.election.caught_up_followers(since).collect();
+        self.probe(self.membership.own().id, since, now);
+        let ready = self
+            .followers(cx.peers)
+            .find(|(at, position, _)| *at >= since && *position >= position_of(self.position));
         if !self.is_changing_role(cx.replication)
             && !cx.replication.is_replica()
-            && let Some(id) = ready.into_iter().find(|id| self.is_healthy(cx.peers, id))
+            && let Some((.., id)) = ready
             && let Some((host, port)) = self.client_address(id)
         {
             tracing::info!("Handing the primary role to {id} before the shutdown");
@@ -178,60 +233,102 @@ impl Elector {
         timeout: Duration,
     ) {
         let now = self.now(cx.env);
-        match self.election.hand_over(&member, timeout, now) {
-            Ok(()) => {
-                (self.caller, self.is_handing_over) = (caller, true);
-                self.probing = Some((now, now));
+        let successor = Successor {
+            id: member,
+            is_permanent: true,
+        };
+        let target = self.membership.index_of(&member).filter(|index| {
+            *index != self.members().own() && self.members().quorum().is_voter(*index)
+        });
+        let why = match target {
+            _ if !self.domain().may_acknowledge(now) => "this node is not primary",
+            None => "the target is not another member",
+            Some(target) if self.members().is_down(target) => "the target is down",
+            Some(target)
+                if self.handover.is_none() && self.domain_mut().begin_handover(successor) =>
+            {
+                self.handover = Some(Handover {
+                    target,
+                    caller,
+                    since: now,
+                    until: now + timeout,
+                    probe_at: Some(now),
+                });
+                return;
             }
-            Err(refused) => {
-                let why = match refused {
-                    HandoverRefused::NotPrimary => "this node is not primary",
-                    HandoverRefused::Target => "the target is not another member",
-                    HandoverRefused::Down => "the target is down",
-                    HandoverRefused::Busy => "there is a failover in progress",
-                    HandoverRefused::Nothing => "no failover is in progress",
-                };
-                cx.replication.take_next(ShardMessage::Unfence);
-                let text = format!("ERR failover refused: {why}");
-                if let Some(caller) = caller {
-                    cx.replication
-                        .reply(caller, Err(ErrorReply::Other(text.into())));
-                }
-            }
-        }
-    }
-
-    /// While writes wait for the target of a handover, asks how far it is: often at first, because it is mostly about to be ready.
-    pub(super) fn probe_target(&mut self, now: Instant) {
-        self.probing = self
-            .probing
-            .filter(|_| self.is_handing_over && self.leads());
-        if let Some((since, _)) = self.probing.filter(|(_, at)| *at <= now) {
-            self.election.probe_followers(Instant::default(), now);
-            self.probing = Some((
-                since,
-                now + PROBE_EVERY.max(now.saturating_since(since) / 4),
-            ));
-        }
-    }
-
-    /// A handover is over. If this node is primary still, it writes again.
-    pub(super) fn end_handover(&mut self, replication: &mut Replication, done: bool) {
-        let is_primary = matches!(self.election.role(), kevy_elect::Role::Primary(_));
-        self.is_handing_over = false;
-        let caller = self.caller.take();
-        if is_primary {
-            replication.take_next(ShardMessage::Unfence);
-        }
+            Some(_) => "there is a failover in progress",
+        };
+        cx.replication.take_next(ShardMessage::Unfence);
         if let Some(caller) = caller {
-            let result = if done {
-                Ok(())
-            } else {
-                Err(ErrorReply::text(
+            cx.replication.reply(
+                caller,
+                Err(ErrorReply::Other(
+                    format!("ERR failover refused: {why}").into(),
+                )),
+            );
+        }
+    }
+
+    /// Asks the followers how far they are. They answer a heartbeat that invites somebody at once.
+    fn probe(&mut self, invited: NodeId, since: Instant, now: Instant) {
+        self.domain_mut().local_mut().wishes.invited = Some(invited);
+        self.group.probe(since, now);
+    }
+
+    /// `FAILOVER ABORT`. Returns whether there was a hand-over that could still be called off.
+    pub(super) fn abort_handover(&mut self) -> bool {
+        let was_under_way = self.domain().handover().is_some();
+        self.domain_mut().abort_handover();
+        was_under_way
+    }
+
+    pub(super) fn drive_handover(&mut self, cx: &mut Context<'_>, now: Instant) {
+        let Some(mut handover) = self.handover.take() else {
+            return;
+        };
+        let (leader, is_waiting) = (
+            self.domain().leader(self.members()),
+            self.domain().handover().is_some(),
+        );
+        if is_waiting && self.position_at(handover.target) >= Some(position_of(self.position)) {
+            self.domain_mut().finish_handover();
+            (handover.probe_at, handover.until) =
+                (None, now + self.members().config().timing.election_timeout);
+        } else if handover.until <= now
+            || self.primary().is_some_and(|_| !is_waiting)
+            || (handover.probe_at.is_some() && !is_waiting)
+        {
+            return self.end_handover(cx, &handover, leader == Some(handover.target));
+        } else if handover.probe_at.is_some_and(|at| at <= now) {
+            // The target is mostly about to be ready, so it is asked often at first.
+            self.probe(self.members().id(handover.target), Instant::default(), now);
+            handover.probe_at =
+                Some(now + PROBE_EVERY.max(now.saturating_since(handover.since) / 4));
+        }
+        self.handover = Some(handover);
+    }
+
+    /// If this node is still the primary, it writes again.
+    fn end_handover(&mut self, cx: &mut Context<'_>, handover: &Handover, done: bool) {
+        self.abort_handover();
+        self.domain_mut().local_mut().wishes.invited = None;
+        publish(
+            cx.env,
+            &Effect::HandoverEnded {
+                target: self.members().id(handover.target),
+                done,
+            },
+        );
+        if self.domain().role() == RoleName::Writer {
+            cx.replication.take_next(ShardMessage::Unfence);
+        }
+        if let Some(caller) = handover.caller {
+            cx.replication.reply(
+                caller,
+                done.then_some(()).ok_or(ErrorReply::text(
                     "ERR the failover failed: the target did not become primary",
-                ))
-            };
-            replication.reply(caller, result);
+                )),
+            );
         }
     }
 }

@@ -7,20 +7,24 @@ use kevy_proto::time::Instant;
 impl Elector {
     /// Joins the list of members to the election and the shards.
     pub(super) fn drive_members(&mut self, cx: &mut Context<'_>, now: Instant) {
-        let (members, election) = (self.identity.members(), &mut self.election);
-        let has_caught_up = election.poll_caught_up(members.catch_up_since(), now);
-        let (primary, table) = (election.primary(), &election.config().membership);
+        let (members, primary) = (self.identity.members(), self.primary_id());
+        let has_caught_up = self.domain().may_acknowledge(now)
+            || self.domain().caught_up_at() >= members.catch_up_since();
         if primary.is_some_and(|id| members.is_leaving(&id, now)) {
-            self.discovery.request_failover(election.epoch(), now);
+            self.discovery.request_failover(self.epoch(), now);
         }
-        let is_ready = has_caught_up && primary.is_some_and(|id| table.configured().contains(&id));
+        let is_ready =
+            has_caught_up && primary.is_some_and(|id| self.membership.configured().contains(&id));
         self.identity.drive(is_ready, now);
-        election.set_quorum(self.identity.quorum(), now);
+        self.has_news = true;
+        if !self.identity.quorum().is_voter(self.members().own()) {
+            self.domain_mut().resign();
+        }
         let members = self.identity.members();
         if !members.staying().eq(self.told_voters.iter().copied()) {
             self.told_voters = members.staying().collect();
             cx.env.voters().clone_from(&self.told_voters);
-            self.told_lease = election.lease_end();
+            self.told_lease = self.lease_end();
             cx.replication
                 .tell_shards(ShardMessage::Lease(self.told_lease));
         }

@@ -1,7 +1,7 @@
 //! This node's part in electing a primary: the machine of `kevy-elect` joined to connections, a file, and the shards.
 //!
 //! ```text
-//! other members <-> links <-> Election (shard 0) --> steps --> change of role
+//! other members <-> links <-> Group (shard 0)    --> steps --> change of role
 //!                                |      ^                        stop, seal, catch up, lead, follow
 //!                 elect.meta <---+      +--- the position of the log
 //!                 lease, to all shards --> replies wait for it
@@ -9,12 +9,13 @@
 //!
 //! The machine decides; [`steps`] carries out what it says, one step at a time, in the order in which it says it. A ballot is
 //! written only when nothing from primaries of lower epochs is acknowledged any more, and nothing
-//! is sent to anybody before it is durable.
+//! of it is sent to anybody before it is durable.
 
 mod ballot;
 mod bootstrap;
 mod discovery;
 mod handover;
+mod machine;
 mod members;
 mod partial_sync;
 mod report;
@@ -28,21 +29,21 @@ pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 
-use crate::base::{Caller, Env, Mutation, Slot};
+use crate::base::{Env, Mutation, Slot};
 use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
 use bootstrap::Bootstrap;
-use kevy_elect::{Config, Election, Memory, Timing};
+use kevy_elect::group::{Config, Group};
+use kevy_elect::{Effect, Membership, Report};
 use kevy_member::Identity;
-use kevy_proto::election::{
-    Announcement, Ballot, Discovery, NodeId, Positions, ShardPosition, decode_frame, encode_frame,
-};
+use kevy_proto::domain::Frame;
+use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
-use steps::{Pursuit, Step};
+use steps::{Planned, Step};
 
 /// After a ballot could not be written it is tried again.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -68,7 +69,17 @@ pub(crate) enum Event {
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Elector {
-    election: Election,
+    group: Group,
+    membership: Membership,
+    /// Something was handed in since the machine last advanced, or else when it is due.
+    has_news: bool,
+    advance_at: Instant,
+    /// What the machine had decided when steps were last planned.
+    planned: Planned,
+    /// This member must not stand yet.
+    is_held: bool,
+    /// Until then a promise from before the start may bind it.
+    starts_until: Instant,
     /// How far the log is.
     position: ShardPosition,
     /// What is to be done when the step under way is.
@@ -78,8 +89,6 @@ pub(crate) struct Elector {
     sealed: Epoch,
     /// A ballot on its way to the disk, or to be written at a time.
     ballot: Writing,
-    /// What is being fetched.
-    pursuit: Option<Pursuit>,
     /// The furthest that it has begun to fetch since it was last elected, also from voters that are gone.
     target: Option<ShardPosition>,
     /// In this run it has begun to take something from another member.
@@ -88,15 +97,9 @@ pub(crate) struct Elector {
     stranded_since: Option<Instant>,
     /// Where the log was when the keys were last shown; `None` while they are.
     hidden_at: Option<ShardPosition>,
-    is_handing_over: bool,
-    /// Since when it asks the target of a handover how far it is, and when next.
-    probing: Option<(Instant, Instant)>,
-    /// It sends only announcements, so that a member with a healthy disk takes over.
+    handover: Option<handover::Handover>,
+    /// It sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
-    /// Its last turn has left messages unsent, because it was opening.
-    is_withholding: bool,
-    /// Who waits for a handover.
-    caller: Option<Caller>,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
     told_voters: Vec<NodeId>,
@@ -118,15 +121,81 @@ enum Writing {
 }
 
 impl Elector {
-    fn positions(&self) -> Positions {
-        only(self.position)
+    fn new(
+        env: &mut Env,
+        history: &History,
+        position: ShardPosition,
+        is_lost: bool,
+    ) -> Result<Self, String> {
+        let (now, entropy) = (env.clock(), env.rng().next_u64());
+        let membership = env
+            .membership()
+            .cloned()
+            .ok_or("[cluster] peers is not set")?;
+        let MemberConfig {
+            memory,
+            timing,
+            mutation,
+            ..
+        } = env.config().election.ok_or("this node is not a member")?;
+        let members = membership.members().len();
+        let config = Config {
+            members: membership
+                .members()
+                .iter()
+                .map(|member| member.id)
+                .collect(),
+            own: membership.own_index(),
+            stems: vec!["".into()],
+            stream_port: Some(env.settings().replication_port_base()),
+            timing,
+            mutation,
+        };
+        let ballot = machine::recall(memory, is_lost, members);
+        if ballot.is_none() {
+            report::publish(env, &Effect::Report(Report::BallotLost));
+        }
+        if let Some(warning) = membership.warning() {
+            tracing::warn!("[cluster] {warning}");
+        }
+        let mut own = own_announcement(env.settings(), env.shards());
+        own.keep_alive = Some(entropy);
+        env.keep_alives().start(entropy, members, timing);
+        Ok(Self {
+            bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
+            identity: Identity::new(membership.clone(), timing.down_after, entropy)
+                .with_mutation(mutation),
+            discovery: Discovery::new(own, members),
+            group: Group::new(config, ballot.as_slice(), entropy, now),
+            membership,
+            has_news: true,
+            advance_at: now,
+            planned: Planned::default(),
+            is_held: true,
+            starts_until: now + timing.down_after,
+            position,
+            steps: VecDeque::new(),
+            doing: None,
+            sealed: Epoch(0),
+            ballot: Writing::Nothing,
+            target: None,
+            has_fetched: false,
+            stranded_since: None,
+            hidden_at: None,
+            handover: None,
+            is_yielding: false,
+            told_lease: None,
+            told_voters: Vec::new(),
+            contacts_seen: 0,
+        })
     }
 
     /// Reads the clock for the machine, which first learns what keep-alives have promised until then.
     fn now(&mut self, env: &Env) -> Instant {
         let now = env.clock();
         for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {
-            self.election.handle_contact(member, &contact);
+            self.group.handle_contact(member, &contact);
+            self.has_news = true;
         }
         now
     }
@@ -137,107 +206,74 @@ impl Elector {
         if self.identity.is_due(now) {
             self.drive_members(cx, now);
         }
-        let is_sick = cx.env.is_sick() || self.identity.is_sick(now);
-        self.drive_sickness(cx, is_sick);
-        let is_waiting = self.drive_bootstrap(cx.peers, now);
-        self.election.hold_bootstrap(is_waiting || is_sick, now);
-        if self.election.deadline() <= now {
-            self.election.handle_timeout(random, now);
-        }
-        let is_stranded = self.is_stranded(now);
-        cx.peers
-            .tend_member_links(cx.env, now, |index| self.is_silent(index, now));
-        self.check_caught_up(cx.replication, now);
-        self.probe_target(now);
+        self.drive_sickness(cx, cx.env.is_sick() || self.identity.is_sick(now));
+        self.has_news |= self.advance_at <= now || self.handover.is_some();
         loop {
-            match self.election.poll_effect() {
-                Some(effect) => self.take_election_effect(cx, effect),
-                None if self.begin_next_step(cx) => {}
-                None => break,
+            if std::mem::take(&mut self.has_news) {
+                self.advance(cx, now, random);
+            } else if !self.begin_next_step(cx) {
+                break;
             }
         }
-        let ballot = self.election.ballot();
-        cx.env.set_needs_resync(ballot.is_none_or(|of| of.hollow));
         self.tell_lease(cx);
-        self.is_withholding = self.is_opening();
-        if !self.is_withholding {
-            self.send_messages(cx, is_sick, now);
-        }
+        cx.peers
+            .tend_member_links(cx.env, now, |index| !self.members().is_connected(index));
+        self.send_heartbeats(cx, now);
         cx.peers.announce_member_links(cx.env);
-        is_stranded
+        self.is_stranded(now)
             .then_some(Event::RollBack)
             .or(self.identity.needs_restart().then_some(Event::ExtendTable))
     }
 
-    /// Whether this member is about to lead. Until it does, it tells nobody, because followers and clients would come too early.
-    fn is_opening(&self) -> bool {
-        let mut steps = self.doing.iter().chain(&self.steps);
-        steps.any(|step| matches!(step, Step::Lead(_)))
+    fn advance(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) {
+        self.is_held = self.drive_bootstrap(now);
+        self.report_copy(cx.replication.is_consistent());
+        self.group.set_quorum(self.identity.quorum());
+        self.group.advance(random, now);
+        self.plan_steps(cx, now);
+        self.drive_handover(cx, now);
+        cx.env.set_needs_resync(!self.domain().ballot().is_trusted);
+        self.advance_at = self.group.deadline();
     }
 
-    fn send_messages(&mut self, cx: &mut Context<'_>, is_sick: bool, now: Instant) {
-        while let Some(mut envelope) = self.election.poll_message(cx.env.clock()) {
-            let mut announcement = self.discovery.announcement(now).clone();
-            if let Some(index) = self.election.config().membership.index_of(&envelope.to)
-                && let Some(table) = self.identity.announce(index, &mut announcement, now)
-            {
-                envelope.table = table;
-                announcement.is_sick = is_sick;
+    fn send_heartbeats(&mut self, cx: &mut Context<'_>, now: Instant) {
+        while !self.is_yielding
+            && let Some((to, mut heartbeat)) = self.group.poll_heartbeat()
+        {
+            let mut announcement = Box::new(self.discovery.announcement(now).clone());
+            if let Some(table) = self.identity.announce(to, &mut announcement, now) {
+                (heartbeat.table, announcement.is_sick) = (table, heartbeat.is_sick);
                 announcement.branches = self.bootstrap.branches();
-                cx.peers.say(index, |out| {
-                    // First, so that the receiver knows the sender's group and address.
-                    announcement.encode(&envelope, out);
-                    if !self.is_yielding {
-                        encode_frame(&envelope, out);
-                    }
-                });
+                cx.peers.say(to, &Frame::Heartbeat(heartbeat, announcement));
             }
         }
     }
 
     /// Takes what has come over a connection from another member.
     pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
-        let decode = |bytes: &[u8]| {
-            let frame = decode_frame(bytes)?;
-            Ok(frame.map(|(of, length)| ((of, Announcement::decode(&bytes[..length])), length)))
-        };
-        while let Some((mut envelope, announcement)) = cx.peers.poll_frame(cx.env, slot, decode) {
-            let parties = (envelope.from, envelope.to, envelope.table);
-            let now = self.now(cx.env);
-            let is_admitted = match (&announcement, cx.peers.is_admitted(slot)) {
-                (Some(announcement), _) => self.identity.admit(parties, announcement, now),
-                (None, None) => self.identity.admit(parties, &Announcement::default(), now),
-                (None, Some(is_admitted)) => is_admitted,
-            } || cx.env.is_mutant(Mutation::AdmittedStranger);
-            self.election.set_quorum(self.identity.quorum(), now);
-            envelope.table = self.election.config().membership.checksum();
-            if announcement.is_some() {
-                cx.peers.set_admitted(slot, is_admitted);
-            }
-            match announcement {
-                _ if !is_admitted => {}
-                Some(announcement) => self.take_announcement(cx, &envelope, announcement),
-                None => self.election.handle_message(&envelope, now),
+        while let Some((heartbeat, announcement)) = cx.peers.poll_heartbeat(cx.env, slot) {
+            let (parties, now) = (
+                (heartbeat.from, heartbeat.to, heartbeat.table),
+                self.now(cx.env),
+            );
+            let is_admitted = self.identity.admit(parties, &announcement, now)
+                || cx.env.is_mutant(Mutation::AdmittedStranger);
+            cx.peers.set_admitted(slot, is_admitted);
+            if let Some(from) = self
+                .membership
+                .index_of(&heartbeat.from)
+                .filter(|_| is_admitted)
+            {
+                self.group.set_quorum(self.identity.quorum());
+                self.group.handle_heartbeat(&heartbeat, now);
+                self.has_news = true;
+                if heartbeat.stream_port.is_some() {
+                    self.take_announcement(cx, from, announcement);
+                } else {
+                    self.bootstrap.note_member_with_scopes(heartbeat.from, now);
+                }
             }
         }
-    }
-
-    /// Whether nothing comes from a member, or nothing reaches it.
-    fn is_silent(&self, index: usize, now: Instant) -> bool {
-        let members = self.election.config().membership.members();
-        members.get(index).is_some_and(|member| {
-            let id = &member.id;
-            self.election.is_down(id) || !self.election.is_heard_by(id, now)
-        })
-    }
-
-    pub(crate) fn election(&self) -> &Election {
-        &self.election
-    }
-
-    /// Whether this member is primary, or elected.
-    pub(crate) fn leads(&self) -> bool {
-        self.election.role().leads()
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -245,113 +281,41 @@ impl Elector {
             Writing::Due(_, at) => Some(*at).filter(|_| !self.identity.is_busy()),
             Writing::Nothing | Writing::UnderWay(_) => None,
         };
-        let at_once = (self.is_withholding && !self.is_opening()).then(Instant::default);
+        let advance_at = if self.has_news {
+            Instant::default()
+        } else {
+            self.advance_at
+        };
         Instant::earliest(&[
-            Some(self.election.deadline()),
+            Some(advance_at),
             ballot,
-            at_once,
-            self.probing.map(|(_, at)| at),
+            self.handover.as_ref().map(handover::Handover::deadline),
         ])
     }
 
     fn check(&self) {
-        assert!(self.caller.is_none() || self.is_handing_over);
         assert!(
             matches!(self.ballot, Writing::Nothing) || matches!(self.doing, Some(Step::Persist(_))),
             "a ballot is written as a step"
         );
     }
 
-    fn new(
-        env: &mut Env,
-        history: &History,
-        position: ShardPosition,
-        is_lost: bool,
-    ) -> Result<Self, String> {
-        let now = env.clock();
-        let entropy = env.rng().next_u64();
-        let config = election_config(env)?;
-        let member = env.config().election.ok_or("this node is not a member")?;
-        let config = Config {
-            timing: member.timing,
-            mutation: member.mutation,
-            ..config
-        };
-        let mut memory = member.memory;
-        if let Memory::Ballot(ballot) = &mut memory {
-            // Who is alone has nobody to copy from.
-            ballot.hollow = (ballot.hollow || is_lost) && config.membership.members().len() > 1;
-            if ballot.hollow {
-                tracing::warn!(
-                    "This member has lost data or its replication position, and does not vote until it has resynced from a primary"
-                );
-            }
-        }
-        if let Some(warning) = config.membership.warning() {
-            tracing::warn!("[cluster] {warning}");
-        }
-        let members = config.membership.members().len();
-        let mut own = own_announcement(env.settings(), env.shards());
-        own.keep_alive = Some(entropy);
-        env.keep_alives().start(entropy, members, config.timing);
-        Ok(Self {
-            bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
-            identity: Identity::new(config.membership.clone(), config.timing.down_after, entropy)
-                .with_mutation(config.mutation),
-            discovery: Discovery::new(own, members),
-            election: Election::new(config, memory, only(position), entropy, now),
-            position,
-            steps: VecDeque::new(),
-            doing: None,
-            sealed: Epoch(0),
-            ballot: Writing::Nothing,
-            pursuit: None,
-            target: None,
-            has_fetched: false,
-            stranded_since: None,
-            hidden_at: None,
-            is_handing_over: false,
-            probing: None,
-            is_yielding: false,
-            is_withholding: false,
-            caller: None,
-            told_lease: None,
-            told_voters: Vec::new(),
-            contacts_seen: 0,
-        })
-    }
-
     /// The log has come further.
     pub(crate) fn note_reached(&mut self, env: &Env, position: ShardPosition) {
-        let now = self.now(env);
-        self.position = position;
-        self.election.handle_positions(self.positions(), now);
+        if std::mem::replace(&mut self.position, position) != position {
+            self.domain_mut().note_progress(env.clock());
+        }
     }
 
     fn tell_lease(&mut self, cx: &mut Context<'_>) {
-        let end = self.election.lease_end();
+        let end = self.lease_end();
         if end != self.told_lease {
             self.told_lease = end;
-            let (election, name) = (&self.election, (0, self.election.epoch().0));
-            let leases = election.lease().map(|lease| (name, lease)).into_iter();
-            cx.env.keep_alives().hold(leases, election.quorum(), end);
+            let leases = end.map(|_| ((0, self.domain().term()), self.domain().lease()));
+            cx.env
+                .keep_alives()
+                .hold(leases.into_iter(), self.members().quorum(), end);
             cx.replication.tell_shards(ShardMessage::Lease(end));
         }
     }
-}
-
-/// The election counts positions by stream, of which a node has one.
-fn only(position: ShardPosition) -> Positions {
-    Positions::new(vec![position]).expect("one is a valid count")
-}
-
-fn election_config(env: &Env) -> Result<Config, String> {
-    let (settings, membership) = (env.settings(), env.membership().cloned());
-    let membership = membership.ok_or("[cluster] peers is not set")?;
-    let config = Config::new(membership, Timing::default(), 1);
-    let config = config.map_err(|fault| fault.to_string())?;
-    Ok(Config {
-        stream_port: Some(settings.replication_port_base()),
-        ..config
-    })
 }

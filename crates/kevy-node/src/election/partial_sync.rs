@@ -4,51 +4,49 @@
 //! Such a state is hidden. From then on nothing is acknowledged, so all that the election has to keep is where the log was when the
 //! keys were hidden.
 
-use super::{Elector, only};
-use crate::base::Env;
+use super::Elector;
 use crate::replication::CatchUp;
-use kevy_elect::Role;
 use kevy_proto::time::Instant;
 
 impl Elector {
     /// The node shows nothing, and has just told how far it is.
-    pub(super) fn note_hidden(&mut self, env: &Env) {
-        let now = self.now(env);
+    pub(super) fn note_hidden(&mut self) {
+        self.has_news = true;
+
         // A partial sync that was found at the start counts as a lost copy, unless an operator has begun the cluster anew on it.
         if !self.has_fetched {
             return;
         }
-        if !self.election.is_mixed() {
+        if self.hidden_at.is_none() {
             tracing::info!(
                 "This member is partially synced, and cannot be elected until the sync is complete"
             );
         }
-        let before = *self.hidden_at.get_or_insert(self.position);
-        self.election.handle_mixture(Some(only(before)), now);
+        self.hidden_at.get_or_insert(self.position);
     }
 
     /// The state is whole, and about to be shown.
-    pub(super) fn note_consistent(&mut self, env: &Env) {
-        let now = self.now(env);
-        if self.election.is_mixed() {
+    pub(super) fn note_consistent(&mut self) {
+        self.has_news = true;
+
+        if self.hidden_at.take().is_some() {
             tracing::info!("The sync is complete; this member can be elected again");
-            self.hidden_at = None;
-            self.election.handle_mixture(None, now);
         }
     }
 
     /// Whether this member has been partially synced, and without a primary, for an election timeout. That can keep a majority
     /// from electing one; a restart rolls it back to the checkpoint.
     pub(super) fn is_stranded(&mut self, now: Instant) -> bool {
-        let election = &self.election;
-        if !election.is_mixed()
-            || election.role().leads()
-            || matches!(election.role(), Role::Follower(Some(_)))
+        if self.hidden_at.is_none()
+            || self.leads()
+            || self.domain().leader(self.members()).is_some()
         {
             self.stranded_since = None;
             return false;
         }
-        *self.stranded_since.get_or_insert(now) + election.config().timing.election_timeout <= now
+        *self.stranded_since.get_or_insert(now)
+            + self.group.peers().config().timing.election_timeout
+            <= now
     }
 
     /// How far this member has come with fetching from its voters. Once it has all, its state is consistent, hidden or not.

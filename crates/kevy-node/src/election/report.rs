@@ -2,11 +2,60 @@
 
 use super::Elector;
 use crate::base::Env;
-use kevy_elect::{Effect, Report, Role};
+use crate::base::NodeEvent;
+use crate::peers::Peers;
+use kevy_elect::group::Event;
+use kevy_elect::{Effect, Report};
+use kevy_proto::domain::RoleName;
+use kevy_proto::election::Refusal;
 use kevy_proto::lease::quorum;
+use kevy_proto::replication::Epoch;
 
-/// Puts what the election says into the log.
-pub(super) fn log_effect(effect: &Effect) {
+/// Tells the log and the host's observer.
+pub(super) fn publish(env: &Env, effect: &Effect) {
+    log_effect(effect);
+    env.emit(NodeEvent::Election(effect));
+}
+
+/// An event of the machine, as observers get it.
+pub(super) fn effect_of(event: Event) -> Option<Effect> {
+    Some(Effect::Report(match event {
+        Event::Stood(term) => return Some(Effect::BecameCandidate { epoch: Epoch(term) }),
+        Event::Won(term) => {
+            return Some(Effect::Won {
+                epoch: Epoch(term),
+                missing: Vec::new(),
+            });
+        }
+        Event::Deposed(_) => return None,
+        Event::Recovered(term) => Report::BallotLearned { epoch: Epoch(term) },
+        Event::Trusted(term) => Report::CopyWhole { epoch: Epoch(term) },
+        Event::Voted(term, candidate) => Report::Voted {
+            candidate,
+            epoch: Epoch(term),
+        },
+        Event::Refused(term, candidate) => Report::VoteRefused {
+            candidate,
+            epoch: Epoch(term),
+            reason: Refusal::Behind,
+        },
+        Event::Lost(term, votes) => Report::CandidacyFailed {
+            epoch: Epoch(term),
+            votes,
+        },
+        Event::Skipped(term, member) => Report::OpenedWithout {
+            epoch: Epoch(term),
+            voters: vec![member],
+        },
+        Event::GaveUp(term) => Report::GaveUp { epoch: Epoch(term) },
+        Event::Conflict(term, other) => Report::TwoPrimaries {
+            epoch: Epoch(term),
+            other,
+        },
+    }))
+}
+
+fn log_effect(effect: &Effect) {
     match effect {
         Effect::Persist(ballot) => {
             tracing::debug!("Saving the ballot of epoch {}", ballot.epoch);
@@ -14,12 +63,7 @@ pub(super) fn log_effect(effect: &Effect) {
         Effect::BecameCandidate { epoch } => {
             tracing::info!("Starting an election for epoch {epoch}");
         }
-        Effect::Won { epoch, missing } if missing.is_empty() => {
-            tracing::info!("Won the election for epoch {epoch}");
-        }
-        Effect::Won { epoch, .. } => {
-            tracing::info!("Won the election for epoch {epoch}; catching up before it opens");
-        }
+        Effect::Won { epoch, .. } => tracing::info!("Won the election for epoch {epoch}"),
         Effect::CatchUp { epoch, .. } => {
             tracing::info!("Catching up from other members before epoch {epoch} opens");
         }
@@ -55,32 +99,45 @@ pub(super) fn log_effect(effect: &Effect) {
 
 impl Elector {
     /// What `INFO replication` tells of the election.
-    pub(crate) fn election_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
-        let election = &self.election;
-        let membership = &election.config().membership;
-        let standing = match election.role() {
-            Role::Starting => "starting",
-            Role::Follower(_) => "follower",
-            Role::Candidate(_) => "candidate",
-            Role::Elected(_) => "elected",
-            Role::Primary(_) => "primary",
+    pub(crate) fn election_fields(&self, env: &Env, peers: &Peers) -> Vec<(&'static str, String)> {
+        let (membership, domain, now) = (&self.membership, self.domain(), env.now().monotonic);
+        let standing = match domain.role() {
+            RoleName::Recovering => "starting",
+            RoleName::Follower
+                if now < self.starts_until && domain.leader(self.members()).is_none() =>
+            {
+                "starting"
+            }
+            RoleName::Follower => "follower",
+            RoleName::Candidate => "candidate",
+            RoleName::Elected => "elected",
+            RoleName::Writer => "primary",
         };
-        let (primary, members) = (election.primary(), election.quorum().members());
-        let down: Vec<_> = election.down().map(|id| id.to_string()).collect();
-        let outdated: Vec<_> = election.mismatched().map(|id| id.to_string()).collect();
-        let has_lease = election.may_acknowledge(env.now().monotonic);
-        let needs_resync = election.ballot().is_none_or(|ballot| ballot.hollow);
+        let (primary, voters) = (self.primary_id(), self.members().quorum());
+        let down = membership
+            .others()
+            .filter(|index| voters.is_voter(*index) && self.members().is_down(*index));
+        let (down, members): (Vec<_>, _) = (
+            down.map(|index| self.members().id(index).to_string())
+                .collect(),
+            voters.members(),
+        );
+        let outdated: Vec<_> = peers.outdated().map(ToString::to_string).collect();
+        let (has_lease, needs_resync) = (domain.may_acknowledge(now), !domain.ballot().is_trusted);
         let mut fields = vec![
             ("election_node_id", membership.own().id.to_string()),
             ("election_role", standing.into()),
-            ("election_epoch", election.epoch().to_string()),
+            ("election_epoch", self.epoch().to_string()),
             (
                 "election_primary",
                 primary.map(|id| id.to_string()).unwrap_or_default(),
             ),
             ("election_members", members.to_string()),
             ("election_quorum", quorum(members).to_string()),
-            ("election_mixed", u8::from(election.is_mixed()).to_string()),
+            (
+                "election_mixed",
+                u8::from(self.hidden_at.is_some()).to_string(),
+            ),
             ("election_needs_resync", u8::from(needs_resync).to_string()),
             ("election_lease", u8::from(has_lease).to_string()),
             ("election_down", down.join(",")),
@@ -135,22 +192,10 @@ fn log_report(report: &Report) {
                 "Giving up epoch {epoch}: entries that a majority holds could not be fetched. Check that the members reach each other's replication ports"
             );
         }
-        Report::NotCaughtUp { epoch } => {
-            tracing::debug!("More entries have to be fetched before epoch {epoch} opens");
-        }
-        Report::ShardsMismatch { member, shards } => tracing::warn!(
-            "member {member} runs an earlier release with a log for each of its {shards} shards, and is ignored. Upgrade it: all members are upgraded together"
-        ),
-        Report::OtherTable { member } => {
-            tracing::error!(
-                "Member {member} has a different [cluster] peers setting. Give all members the same"
-            );
-        }
-        Report::Stranger { from, to } => {
-            tracing::warn!(
-                "Ignoring an election message from {from} that is addressed to {to}. Check node_id and the addresses in [cluster] peers"
-            );
-        }
+        Report::NotCaughtUp { .. }
+        | Report::ShardsMismatch { .. }
+        | Report::OtherTable { .. }
+        | Report::Stranger { .. } => {}
         Report::TwoPrimaries { epoch, other } => {
             tracing::error!(
                 "{other} also claims to be primary of epoch {epoch}. Check that no two processes have the same node_id"

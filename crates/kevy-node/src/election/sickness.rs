@@ -2,29 +2,24 @@
 //! follows, and needs nothing of that disk. If the disk recovers before the lease ends, nobody notices.
 
 use super::{Context, Elector};
-use crate::peers::Peers;
-use kevy_proto::election::NodeId;
 
 impl Elector {
-    /// Whether a member is connected, and has not said that its disk is sick.
-    pub(super) fn is_healthy(&self, peers: &Peers, id: &NodeId) -> bool {
-        let index = self.election.config().membership.index_of(id);
-        self.is_reachable(peers, id) && !index.is_some_and(|at| self.discovery.is_sick(at))
-    }
-
     /// Decides whether this member is to be silent.
     pub(super) fn drive_sickness(&mut self, cx: &Context<'_>, is_sick: bool) {
-        let (election, table) = (&self.election, &self.election.config().membership);
+        // One round tells the others, who then test their disks.
+        let was_sick = self.members().is_sick(self.members().own());
+        self.group.set_sick(is_sick);
+        let members = self.members();
         // Once silent, it also waits for members that restart: a single heartbeat would bind them to it again.
-        let is_healthy = |at: &usize| {
-            let is_down = election.is_down(&table.members()[*at].id);
-            !self.discovery.is_sick(*at) && (self.is_yielding || !is_down)
+        let is_healthy = |index: &usize| {
+            !members.is_sick(*index) && (self.is_yielding || !members.is_down(*index))
         };
-        let is_yielding = is_sick
-            && election.role().leads()
-            && election
+        let is_yielding = was_sick
+            && is_sick
+            && self.leads()
+            && members
                 .quorum()
-                .is_met_by(table.others().filter(is_healthy));
+                .is_met_by(members.others().filter(is_healthy));
         if is_yielding != self.is_yielding {
             cx.env.keep_alives().set_yielding(is_yielding);
         }

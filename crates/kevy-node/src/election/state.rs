@@ -51,8 +51,7 @@ impl ElectionState {
     ) {
         match Elector::new(cx.env, cx.replication.history(), position, is_lost) {
             Ok(elector) => {
-                cx.peers
-                    .start(cx.env, &elector.election.config().membership);
+                cx.peers.start(cx.env, &elector.membership);
                 self.elector = Some(Box::new(elector));
             }
             Err(fault) => cx.env.fail(fault),
@@ -88,7 +87,7 @@ impl ElectionState {
             }
             (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(caller, NOT_PRIMARY),
             (RoleWish::Abort, elector) => {
-                if elector.is_some_and(|elector| elector.election.abort_handover().is_ok()) {
+                if elector.is_some_and(|elector| elector.abort_handover()) {
                     cx.replication.reply(caller, Ok(()));
                 } else {
                     cx.replication.abort_failover(caller);
@@ -120,11 +119,12 @@ impl ElectionState {
             (Notice::PositionDue, _) => self.tell_election_position(cx),
             (Notice::CatchingUp(is_on), _) => self.is_pursuing = is_on,
             (_, None) => {}
-            (Notice::Hidden, Some(elector)) => elector.note_hidden(cx.env),
-            (Notice::Consistent, Some(elector)) => elector.note_consistent(cx.env),
+            (Notice::Hidden, Some(elector)) => elector.note_hidden(),
+            (Notice::Consistent, Some(elector)) => elector.note_consistent(),
             (Notice::CannotLead(epoch), Some(elector)) => {
-                let now = elector.now(cx.env);
-                elector.election.resign(epoch, now);
+                if elector.epoch() == epoch {
+                    elector.domain_mut().resign();
+                }
             }
             (Notice::DecidedChangeEnded, Some(elector)) => elector.decided_change_ended(cx),
             (Notice::ReadyToHandOver(caller, member, timeout), Some(elector)) => {

@@ -8,12 +8,15 @@
 //! Follow    it stops, and follows the primary
 //! ```
 
-use super::report::log_effect;
+use super::machine::{position_of, to_file};
+use super::report::{effect_of, publish};
 use super::{Context, Elector};
-use crate::base::NodeEvent;
-use crate::replication::{Next, Replication, ShardMessage, Upstream};
+use crate::replication::{Next, ShardMessage, Upstream};
+use kevy_elect::group::Duty;
 use kevy_elect::{Effect, Missing};
+use kevy_proto::domain::{Placement, Position};
 use kevy_proto::election::{Ballot, NodeId, ShardPosition};
+use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
@@ -25,18 +28,26 @@ const MAX_STEPS: usize = 8;
 pub(super) enum Step {
     /// Stop whatever belongs to lower epochs, and make the ballot durable.
     Persist(Ballot),
-    /// Fetch what is missing; nothing: what there is is enough.
-    CatchUp(Epoch, Vec<Missing>),
+    /// Fetch from a member, up to this position.
+    CatchUp(Epoch, (NodeId, ShardPosition)),
     /// Begin to write.
     Lead(Epoch),
     /// Follow a member.
     Follow(NodeId, Epoch),
 }
 
-/// What is being fetched.
-#[derive(Debug)]
-pub(super) struct Pursuit {
-    target: Option<ShardPosition>,
+/// What the machine had decided when steps were last planned.
+#[derive(Debug, Default)]
+pub(super) struct Planned {
+    ballot: Option<Ballot>,
+    won: Option<Epoch>,
+    fetch: Option<Step>,
+    follow: Option<Step>,
+    /// The epoch whose primary is heard.
+    heard: Option<Epoch>,
+    is_fenced: bool,
+    /// A bit for each member that is down.
+    down: u64,
 }
 
 impl Elector {
@@ -61,21 +72,15 @@ impl Elector {
         self.steps.push_back(step);
     }
 
-    fn drop_plans_to_lead(&mut self) {
-        self.pursuit = None;
-        self.steps
-            .retain(|step| !matches!(step, Step::CatchUp(..) | Step::Lead(_)));
-    }
-
     /// Where a member streams its log.
     fn upstream_of(&self, id: &NodeId) -> Option<Upstream> {
-        let membership = &self.election.config().membership;
+        let membership = &self.membership;
         let index = membership.index_of(id)?;
         let host = &membership.members()[index].host;
         let bare = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
         Some(Upstream {
             host: bare.unwrap_or(host).into(),
-            port_base: self.election.stream_port(id)?,
+            port_base: self.members().stream_port(index)?,
         })
     }
 
@@ -84,36 +89,124 @@ impl Elector {
         self.target.is_none_or(|target| self.position >= target)
     }
 
-    pub(super) fn take_election_effect(&mut self, cx: &mut Context<'_>, effect: Effect) {
-        log_effect(&effect);
-        cx.env.emit(NodeEvent::Election(&effect));
-        let step = match effect {
-            Effect::Persist(ballot) => Step::Persist(ballot),
-            Effect::Won { epoch, missing } | Effect::CatchUp { epoch, missing } => {
-                Step::CatchUp(epoch, missing)
-            }
-            Effect::OpenWrites { epoch } => Step::Lead(epoch),
-            Effect::Follow { primary, epoch } => Step::Follow(primary, epoch),
-            Effect::StepDown { .. } => {
-                self.drop_plans_to_lead();
-                return cx
-                    .replication
+    /// Turns what the machine has decided since the last call into steps.
+    pub(super) fn plan_steps(&mut self, cx: &mut Context<'_>, now: Instant) {
+        let epoch = self.epoch();
+        let won = self.leads().then_some(epoch);
+        match std::mem::replace(&mut self.planned.won, won) {
+            before if before == won => {}
+            Some(lost) => {
+                publish(
+                    cx.env,
+                    &Effect::StepDown {
+                        epoch: lost,
+                        by: Some(epoch).filter(|epoch| *epoch > lost),
+                    },
+                );
+                self.steps
+                    .retain(|step| !matches!(step, Step::CatchUp(..) | Step::Lead(_)));
+                self.planned.is_fenced = false;
+                cx.replication
                     .tell_shards(ShardMessage::Deposed { for_good: true });
             }
-            Effect::Fence { .. } => {
-                return cx
-                    .replication
-                    .tell_shards(ShardMessage::Deposed { for_good: false });
+            // Nobody begins a branch on a partial sync.
+            None if self.hidden_at.is_some() => self.domain_mut().resign(),
+            None => {}
+        }
+        self.report_changes(cx);
+        let unsaved = self.domain().unsaved().map(to_file);
+        if let Some(ballot) =
+            unsaved.filter(|ballot| self.planned.ballot.replace(*ballot) != Some(*ballot))
+        {
+            publish(cx.env, &Effect::Persist(ballot));
+            self.plan(Step::Persist(ballot));
+        }
+        self.plan_duty(cx, now);
+    }
+
+    fn report_changes(&mut self, cx: &mut Context<'_>) {
+        while let Some(event) = self.group.domain_mut(0).0.poll_event() {
+            effect_of(event)
+                .iter()
+                .for_each(|effect| publish(cx.env, effect));
+        }
+        for index in self.members().others() {
+            let (id, is_down) = (self.members().id(index), self.members().is_down(index));
+            if is_down != (self.planned.down & (1 << index) != 0) {
+                self.planned.down ^= 1 << index;
+                publish(
+                    cx.env,
+                    &if is_down {
+                        Effect::Down(id)
+                    } else {
+                        Effect::Up(id)
+                    },
+                );
             }
-            Effect::HandoverEnded { done, .. } => return self.end_handover(cx.replication, done),
-            Effect::BecameCandidate { .. }
-            | Effect::Unfence { .. }
-            | Effect::LostPrimary { .. }
-            | Effect::Down(_)
-            | Effect::Up(_)
-            | Effect::Report(_) => return,
-        };
-        self.plan(step);
+        }
+        let heard = self.domain().leader(self.members()).map(|_| self.epoch());
+        if let Some(epoch) =
+            std::mem::replace(&mut self.planned.heard, heard).filter(|epoch| Some(*epoch) != heard)
+        {
+            publish(cx.env, &Effect::LostPrimary { epoch });
+            self.planned.follow = None;
+        }
+    }
+
+    fn plan_duty(&mut self, cx: &mut Context<'_>, now: Instant) {
+        let epoch = self.epoch();
+        match self.domain().duty() {
+            Duty::Follow(index) if self.planned.heard.is_some() => {
+                let primary = self.members().id(index);
+                let step = Step::Follow(primary, epoch);
+                if self.planned.follow.replace(step.clone()).as_ref() != Some(&step) {
+                    publish(cx.env, &Effect::Follow { primary, epoch });
+                    self.plan(step);
+                }
+            }
+            Duty::Fetch(fetch) => {
+                let (holder, Position { term, offset, .. }) = (
+                    self.members().id(fetch.from),
+                    fetch.target.unwrap_or_default(),
+                );
+                let target = ShardPosition {
+                    epoch: Epoch(term),
+                    offset,
+                };
+                let step = Step::CatchUp(epoch, (holder, target));
+                if self.planned.fetch.replace(step.clone()).as_ref() != Some(&step) {
+                    publish(
+                        cx.env,
+                        &Effect::CatchUp {
+                            epoch,
+                            missing: vec![Missing {
+                                shard: ShardId(0),
+                                target,
+                                holders: vec![holder],
+                            }],
+                        },
+                    );
+                    self.plan(step);
+                }
+            }
+            Duty::Ready => {
+                self.domain_mut().begin_opening();
+                publish(cx.env, &Effect::OpenWrites { epoch });
+                self.steps.retain(|step| !matches!(step, Step::CatchUp(..)));
+                self.plan(Step::Lead(epoch));
+            }
+            Duty::Write if self.planned.is_fenced == self.domain().may_acknowledge(now) => {
+                self.planned.is_fenced ^= true;
+                if self.planned.is_fenced {
+                    publish(cx.env, &Effect::Fence { epoch });
+                    cx.replication
+                        .tell_shards(ShardMessage::Deposed { for_good: false });
+                } else {
+                    publish(cx.env, &Effect::Unfence { epoch });
+                }
+            }
+            Duty::Wait | Duty::Follow(_) | Duty::Open | Duty::Write => {}
+        }
     }
 
     /// Begins the next step, if none is under way; whether something was begun.
@@ -125,17 +218,9 @@ impl Elector {
         let Some(step) = self.steps.pop_front() else {
             return false;
         };
-        match &step {
-            Step::CatchUp(epoch, missing) => {
-                self.pursue(cx, *epoch, missing.first());
-                return true;
-            }
-            Step::Persist(_) | Step::Lead(_) | Step::Follow(..) => {}
-        }
         self.doing = Some(step.clone());
         match step {
             Step::Persist(ballot) if self.sealed < ballot.epoch => {
-                self.pursuit = None;
                 self.target = None;
                 cx.replication.begin_decided_change(Next::Rest);
             }
@@ -143,7 +228,6 @@ impl Elector {
                 self.write_ballot(ballot, now);
             }
             Step::Lead(epoch) => {
-                self.pursuit = None;
                 cx.replication.begin_decided_change(Next::Lead(epoch));
             }
             Step::Follow(id, epoch) => {
@@ -156,7 +240,14 @@ impl Elector {
                     self.doing = None;
                 }
             }
-            Step::CatchUp(..) => {}
+            Step::CatchUp(epoch, (holder, target)) => {
+                self.doing = None;
+                if let Some(upstream) = self.upstream_of(&holder) {
+                    (self.has_fetched, self.target) = (true, self.target.max(Some(target)));
+                    cx.replication
+                        .take_next(ShardMessage::CatchUp { upstream, epoch });
+                }
+            }
         }
         true
     }
@@ -174,42 +265,23 @@ impl Elector {
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
                 // The node has stopped for it. Another ballot of this epoch must not stop it again: nobody would tell it to go on.
                 self.sealed = self.sealed.max(epoch);
+                // Only now do others hear of a new primary, because followers and clients would have come too early.
+                if self.epoch() == epoch && self.domain().duty() == Duty::Open {
+                    let (domain, members) = self.group.domain_mut(0);
+                    domain.open(
+                        members,
+                        Position {
+                            term: epoch.0,
+                            ..position_of(self.position)
+                        },
+                        Vec::new(),
+                        Placement::default(),
+                    );
+                }
+                self.has_news = true;
                 self.doing = None;
             }
             Some(Step::CatchUp(..)) | None => {}
-        }
-    }
-
-    /// Fetches what this member lacks.
-    fn pursue(&mut self, cx: &mut Context<'_>, epoch: Epoch, lack: Option<&Missing>) {
-        self.pursuit = Some(Pursuit {
-            target: lack.map(|lack| lack.target),
-        });
-        if let Some(lack) = lack {
-            if let Some(upstream) = lack.holders.iter().find_map(|id| self.upstream_of(id)) {
-                (self.has_fetched, self.target) = (true, self.target.max(Some(lack.target)));
-                cx.replication
-                    .take_next(ShardMessage::CatchUp { upstream, epoch });
-            } else {
-                tracing::warn!(
-                    "Cannot catch up: no member that holds the missing entries has announced a replication port"
-                );
-            }
-        }
-        let now = self.now(cx.env);
-        self.check_caught_up(cx.replication, now);
-    }
-
-    /// Tells the election when everything was fetched, and makes a state that the primary had.
-    pub(super) fn check_caught_up(&mut self, replication: &Replication, now: Instant) {
-        let is_whole = self.has_fetched_all() || replication.is_consistent();
-        let Some(pursuit) = &self.pursuit else {
-            return;
-        };
-        if pursuit.target.is_none_or(|target| self.position >= target) && is_whole {
-            self.pursuit = None;
-            let positions = self.positions();
-            self.election.handle_caught_up(positions, now);
         }
     }
 }

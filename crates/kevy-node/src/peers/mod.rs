@@ -12,9 +12,10 @@ pub(crate) use keep_alive::{KeepAliveLinks, Opening, is_of_keep_alive};
 use crate::base::{Env, Slot};
 use bytes::{Buf, BytesMut};
 use kevy_elect::Membership;
-use kevy_proto::election::FrameFault;
+use kevy_proto::domain::{Frame, FrameFault, Heartbeat, MAX_CONTROL_BYTES, PREAMBLE};
+use kevy_proto::election::{Announcement, NodeId, decode_frame};
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Numbers of these connections have this bit; those of replication do not. Questions have a higher one.
@@ -49,8 +50,8 @@ pub(crate) struct Peers {
     next_incoming: u64,
     next_look: Instant,
     report_at: Instant,
-    /// When the last connection came that could not be read.
-    unreadable_at: Instant,
+    /// The members that have last connected with the protocol of an earlier release.
+    outdated: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -78,7 +79,9 @@ enum End {
     From {
         input: BytesMut,
         number: u64,
-        /// Whether its last announcement was admitted, and with it the message behind it. Release f312852 sends none.
+        /// The preamble has not come yet.
+        is_new: bool,
+        /// Whether its last heartbeat was admitted.
         is_admitted: Option<bool>,
     },
 }
@@ -98,7 +101,7 @@ impl Peers {
         });
         *self = Self {
             report_at: Instant::default(),
-            unreadable_at: Instant::default(),
+            outdated: BTreeSet::new(),
             outgoing: outgoing.collect(),
             by_slot: BTreeMap::new(),
             incoming_max: membership.members().len() * INCOMING_PER_MEMBER,
@@ -199,10 +202,10 @@ impl Peers {
     }
 
     /// Says something to a member, if it is connected and takes it.
-    pub(crate) fn say(&mut self, index: usize, encode: impl FnOnce(&mut BytesMut)) {
+    pub(crate) fn say(&mut self, index: usize, frame: &Frame) {
         let out = &mut self.outgoing[index];
         if matches!(out.state, State::Open { .. }) && out.output.len() < OUTPUT_BYTES {
-            encode(&mut out.output);
+            frame.encode(&mut out.output);
         }
     }
 
@@ -264,6 +267,7 @@ impl Peers {
                 End::From {
                     input,
                     number,
+                    is_new: true,
                     is_admitted: None,
                 },
             );
@@ -276,6 +280,7 @@ impl Peers {
             Some(index) => {
                 let since = env.now().monotonic;
                 self.outgoing[index].state = State::Open { slot, since };
+                self.outgoing[index].output.extend_from_slice(&PREAMBLE);
                 self.by_slot.insert(slot, End::To(index));
             }
             None => env.sockets().close(slot),
@@ -296,13 +301,6 @@ impl Peers {
         }
     }
 
-    pub(crate) fn is_admitted(&self, slot: Slot) -> Option<bool> {
-        match self.by_slot.get(&slot)? {
-            End::From { is_admitted, .. } => *is_admitted,
-            End::To(_) => None,
-        }
-    }
-
     /// Bytes came over a connection between members.
     pub(crate) fn member_bytes(&mut self, slot: Slot, bytes: &[u8]) {
         if let Some(input) = self.incoming_mut(slot) {
@@ -310,37 +308,67 @@ impl Peers {
         }
     }
 
-    /// The next whole frame of a connection. One that cannot be decoded closes it.
-    pub(crate) fn poll_frame<T>(
+    /// The next heartbeat of a connection. Anything else closes it.
+    pub(crate) fn poll_heartbeat(
         &mut self,
         env: &mut Env,
         slot: Slot,
-        decode: impl FnOnce(&[u8]) -> Result<Option<(T, usize)>, FrameFault>,
-    ) -> Option<T> {
-        let input = self.incoming_mut(slot)?;
-        match decode(input) {
-            Ok(frame) => frame.map(|(frame, length)| {
-                input.advance(length);
-                frame
-            }),
-            Err(fault) => {
-                let now = env.now().monotonic;
-                self.unreadable_at = now;
-                if self.report_at <= now {
-                    self.report_at = now + REPORT_INTERVAL;
-                    tracing::warn!(
-                        "Closing a connection to the election port: {fault}. A member with [cluster] scopes connects so, until all have the same setting"
-                    );
-                }
-                self.member_closed(env, slot);
-                None
+    ) -> Option<(Heartbeat, Announcement)> {
+        let End::From { input, is_new, .. } = self.by_slot.get_mut(&slot)? else {
+            return None;
+        };
+        let has_preamble = if *is_new {
+            Frame::decode_preamble(input)
+        } else {
+            Ok(true)
+        };
+        *is_new = has_preamble != Ok(true);
+        match has_preamble.and_then(|is_whole| {
+            if is_whole {
+                Frame::decode(input, MAX_CONTROL_BYTES)
+            } else {
+                Ok(None)
             }
+        }) {
+            Ok(None) => return None,
+            Ok(Some(Frame::Heartbeat(heartbeat, announcement))) => {
+                self.outdated.remove(&heartbeat.from);
+                return Some((heartbeat, *announcement));
+            }
+            Ok(Some(_)) => {}
+            Err(fault) => {
+                let sender = decode_frame(input)
+                    .ok()
+                    .flatten()
+                    .map(|(envelope, _)| envelope.from);
+                let is_member = |id: &NodeId| {
+                    fault == FrameFault::Preamble
+                        && env
+                            .membership()
+                            .is_some_and(|all| all.index_of(id).is_some())
+                };
+                self.report_fault(fault, sender.filter(is_member), env.now().monotonic);
+            }
+        }
+        self.member_closed(env, slot);
+        None
+    }
+
+    fn report_fault(&mut self, fault: FrameFault, outdated: Option<NodeId>, now: Instant) {
+        if let Some(member) = outdated {
+            if self.outdated.insert(member) {
+                tracing::warn!(
+                    "member {member} runs an earlier release, and is ignored. Upgrade it: all members are upgraded together"
+                );
+            }
+        } else if self.report_at <= now {
+            self.report_at = now + REPORT_INTERVAL;
+            tracing::warn!("Closing a connection to the election port: {fault}");
         }
     }
 
-    /// When a member with scopes may last have connected.
-    pub(crate) fn unreadable_at(&self) -> Instant {
-        self.unreadable_at
+    pub(crate) fn outdated(&self) -> impl Iterator<Item = &NodeId> {
+        self.outdated.iter()
     }
 
     /// A connection between members is gone, or is to go.

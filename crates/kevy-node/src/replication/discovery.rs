@@ -77,7 +77,12 @@ impl Discovery {
 
 impl Replication {
     /// On a member: keeps what outside replicas are told up to date. Once a turn, before anything is sent.
-    pub(crate) fn describe_members(&mut self, env: &Env, has_lease: bool, describe: impl FnOnce() -> Members) {
+    pub(crate) fn describe_members(
+        &mut self,
+        env: &Env,
+        has_lease: bool,
+        describe: impl FnOnce() -> Members,
+    ) {
         let now = env.now().monotonic;
         let leads = has_lease && !self.is_replica();
         let discovery = &mut self.discovery;
@@ -85,8 +90,8 @@ impl Replication {
             return;
         }
         (discovery.refresh_at, discovery.leads) = (now + REFRESH_INTERVAL, leads);
-let mut members = describe();
-(members.leads, members.speaker) = (leads, env.identity());
+        let mut members = describe();
+        (members.leads, members.speaker) = (leads, env.identity());
         self.source.set_members(members);
     }
 

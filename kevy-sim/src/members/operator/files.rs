@@ -8,24 +8,39 @@ use kevy_engine::{Effects, Keyspace};
 use kevy_node::healing;
 use kevy_node::log::memory_disk::MemoryDisk;
 use kevy_node::log::{
-    CHECKPOINT_FILE, DirectoryWriter, FileState, Opener, at_once, check_rollback, cut_log,
-    inspect_directory, is_shard_file, load_directory, plan_repair,
+    CHECKPOINT_FILE, DirectoryWriter, FileState, Loader, Opener, at_once, check_rollback, cut_log,
+    inspect_directory, is_shard_file, load_directory, open_directory, plan_repair, run_pass,
 };
+use kevy_proto::domain::{Copies, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot};
 use kevy_proto::rng::Rng;
-use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeState};
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::time::Now;
 use std::time::Duration;
 
-/// The keys that a server would start with. `None` if the directory is damaged or has no data.
-pub(super) fn load(mut directory: MemoryDisk) -> Option<Vec<Keyspace>> {
-    let opener = Opener {
+fn opener() -> Opener {
+    Opener {
         shards: 1,
         run: 0,
         seed: 0,
         now: Now::default(),
-    };
-    at_once(load_directory(&mut directory, &opener)).ok()
+    }
+}
+
+/// The keys that a server would start with. `None` if the directory is damaged or has no data.
+pub(super) fn load(mut directory: MemoryDisk) -> Option<Vec<Keyspace>> {
+    at_once(load_directory(&mut directory, &opener())).ok()
+}
+
+/// What a member's log says about its copies of scopes.
+pub(crate) fn copies_on(disk: &SimulatedDisk) -> Option<Copies> {
+    let disk = &mut within(&disk.copy(false), "");
+    let config = at_once(open_directory(disk, &opener())).ok()?.pop()?;
+    let mut loader = Loader::new(config.files, config.manifest);
+    at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).ok()?;
+    loader.recover(&[loader.survey().clone()]);
+    at_once(run_pass(disk, &mut loader, u64::MAX, None, |_, _| {})).ok()?;
+    loader.copies().cloned()
 }
 
 /// The files of `directory`, which is empty or ends in a slash.
@@ -45,12 +60,13 @@ pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
 /// Whether the member's files say that it has taken part in its group, and awaits no resync.
 pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
-    let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| ScopeState::decode(bytes?).ok());
+    let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| State::decode(bytes?));
     let is_resyncing = disk.look(CHECKPOINT_FILE, |bytes| bytes.is_some());
     ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0 && !is_resyncing)
         || scopes.is_some_and(|state| {
-            let mut copies = state.copies.iter();
-            !state.memory.forgotten && copies.all(|(_, copy)| !copy.is_loading && !copy.wants_back)
+            !state.ballots.is_empty()
+                && state.wanted_back.is_empty()
+                && state.ballots.iter().all(|ballot| ballot.is_trusted)
         })
 }
 

@@ -5,6 +5,7 @@ mod holdings;
 mod neighbours;
 mod replacing;
 
+pub(crate) use files::copies_on;
 pub(super) use holdings::keep_writing;
 pub(crate) use holdings::{Holdings, KEPT};
 pub(super) use neighbours::Neighbours;

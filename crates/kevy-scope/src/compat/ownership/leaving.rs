@@ -2,12 +2,11 @@
 //!
 //! A member leaves only while one with a better copy stays, so the last one has every write.
 
-use crate::Exit;
 use super::bootstrap::generation_of;
 use super::{Heard, Ownership};
+use crate::Exit;
 use crate::ScopeIndex;
 use kevy_proto::election::{NodeId, Rank};
-
 
 impl Ownership {
     /// Whether this member is to leave now. `electing` tells of a member that is heard without scopes: with the rank of its copy

@@ -34,11 +34,11 @@ mod restoring;
 mod rules;
 mod succession;
 
-pub use giving::MoveStatus;
 use crate::Memory;
+use crate::refusal::{MoveRefusal, TakeoverRefusal};
+pub use giving::MoveStatus;
 pub use merging::Fetch;
 pub use receiving::Ingest;
-use crate::refusal::{MoveRefusal, TakeoverRefusal};
 
 use crate::moving::{MoveSource, MoveTarget};
 use crate::{Config, Duties, Effect, Mutation, Report, ScopeIndex, View};
@@ -50,8 +50,7 @@ use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Heartbeats, Lease, Promise, Quorum};
 use kevy_proto::rounds::Rounds;
 use kevy_proto::scope::{
-    CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, Staged, Standing, Term,
-    Word,
+    CopyState, CopyStatus, MoveId, ScopeMemory, ScopeRecord, Staged, Standing, Term, Word,
 };
 use kevy_proto::time::Instant;
 use rules::{Replicated, Rules};
@@ -61,7 +60,6 @@ pub const MAX_QUEUED_EFFECTS: usize = 1024;
 
 /// How many rounds are remembered: those of more than `down_after`.
 const MAX_ROUNDS: usize = 128;
-
 
 /// One member's part in who writes which scope.
 #[derive(Clone, Debug)]

@@ -1,0 +1,148 @@
+//! The group's machine with its one domain, and what the rest of the node asks of it.
+
+use super::Elector;
+use kevy_elect::Memory;
+use kevy_elect::group::{Domain, Duty, Peers};
+use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
+use kevy_proto::election::{Ballot, NodeId, ShardPosition};
+use kevy_proto::replication::Epoch;
+use kevy_proto::time::Instant;
+
+/// The stream checks branches itself, so the election needs none.
+pub(super) fn position_of(log: ShardPosition) -> Position {
+    Position {
+        term: log.epoch.0,
+        offset: log.offset,
+        branch: 0,
+    }
+}
+
+pub(super) fn to_file(ballot: &domain::Ballot) -> Ballot {
+    Ballot {
+        epoch: Epoch(ballot.term),
+        vote: ballot.vote,
+        hollow: !ballot.is_trusted,
+    }
+}
+
+pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
+    domain::Ballot {
+        term: ballot.epoch.0,
+        vote: ballot.vote,
+        is_trusted: !ballot.hollow,
+        in_sync: Regions::uniform(&"".into(), None),
+    }
+}
+
+/// The ballot to start with. `is_lost`: the log has lost its position.
+pub(super) fn recall(memory: Memory, is_lost: bool, members: usize) -> Option<domain::Ballot> {
+    let Memory::Ballot(mut ballot) = memory else {
+        return None;
+    };
+    // A single member has nobody to copy from.
+    ballot.hollow = (ballot.hollow || is_lost) && members > 1;
+    if ballot.hollow {
+        tracing::warn!(
+            "This member has lost data or its replication position, and does not vote until it has resynced from a primary"
+        );
+    }
+    Some(from_file(&ballot))
+}
+
+impl Elector {
+    pub(super) fn domain(&self) -> &Domain {
+        &self.group.domains()[0]
+    }
+
+    pub(super) fn domain_mut(&mut self) -> &mut Domain {
+        self.has_news = true;
+        self.group.domain_mut(0).0
+    }
+
+    pub(super) fn members(&self) -> &Peers {
+        self.group.peers()
+    }
+
+    /// What a member that is up has last said.
+    pub(super) fn status(&self, index: usize) -> Option<&Status> {
+        self.domain().status_of(self.members(), index)
+    }
+
+    /// How far that member is. Data to which no primary has written is not the group's, unless its member is trusted.
+    pub(super) fn position_at(&self, index: usize) -> Option<Position> {
+        let status = self.status(index)?;
+        let is_foreign = |position: &Position| {
+            position.term == 0 && status.ballot.term > 0 && !status.ballot.is_trusted
+        };
+        Some(
+            status
+                .copies
+                .outer()
+                .position
+                .filter(|position| !is_foreign(position))
+                .unwrap_or_default(),
+        )
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        Epoch(self.domain().term())
+    }
+
+    /// Whether this member is primary, or elected.
+    pub(crate) fn leads(&self) -> bool {
+        self.domain().leads()
+    }
+
+    /// The index of the primary, which may be this member.
+    pub(super) fn primary(&self) -> Option<usize> {
+        let is_writer = |index: &usize| {
+            self.status(*index)
+                .is_some_and(|status| status.role == RoleName::Writer)
+        };
+        match self.domain().role() {
+            RoleName::Writer => Some(self.members().own()),
+            RoleName::Recovering | RoleName::Follower | RoleName::Candidate | RoleName::Elected => {
+                self.domain().leader(self.members()).filter(is_writer)
+            }
+        }
+    }
+
+    pub(super) fn primary_id(&self) -> Option<NodeId> {
+        self.primary().map(|index| self.members().id(index))
+    }
+
+    /// Until when the shards may acknowledge writes. They need that as soon as they begin to lead.
+    pub(super) fn lease_end(&self) -> Option<Instant> {
+        self.domain()
+            .lease()
+            .end()
+            .filter(|_| matches!(self.domain().duty(), Duty::Open | Duty::Write))
+    }
+
+    /// Tells the machine how far the log is. A partially synced member counts as being where it was before, but a winner completes
+    /// its state by catching up.
+    pub(super) fn report_copy(&mut self, is_consistent: bool) {
+        let before = self.hidden_at.filter(|_| !self.leads());
+        let is_installing = if self.leads() {
+            !(self.has_fetched_all() || is_consistent)
+        } else {
+            before.is_some()
+        };
+        let position = Some(position_of(before.unwrap_or(self.position)));
+        let is_voter = self.members().quorum().is_voter(self.members().own());
+        let local = self.group.domain_mut(0).0.local_mut();
+        local.copies = Regions::uniform(
+            local.copies.stem(),
+            Copy {
+                position,
+                is_installing,
+                ..Copy::default()
+            },
+        );
+        (local.synced, local.is_withdrawn) = (
+            position,
+            self.is_held || self.hidden_at.is_some() || !is_voter,
+        );
+        (local.wishes.priority, local.wishes.follows) = (Some(0), true);
+    }
+}
