@@ -137,6 +137,14 @@ impl Core {
         lock(&self.shards[index])
     }
 
+    /// Whether a reader of the effects may lack the keys from which a command computes its result.
+    #[inline]
+    pub(crate) fn needs_values(&self) -> bool {
+        self.member.is_some()
+            || self.scopes.is_some()
+            || self.writer.as_deref().is_some_and(Writer::needs_values)
+    }
+
     /// A shard's share of the memory; 0 if there is no limit.
     pub(crate) fn memory_limit_bytes(&self) -> u64 {
         let shards = self.shards.len() as u64;
@@ -254,7 +262,7 @@ impl Core {
         if let Some(member) = &self.member {
             member.record(held);
         }
-        held.shards().for_each(|(_, shard)| shard.effects.clear());
+        held.clear_effects();
         gate
     }
 

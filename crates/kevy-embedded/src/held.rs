@@ -8,6 +8,7 @@ use crate::reach::Reach;
 use crate::shard::{Ran, Shard};
 use crate::{KevyError, KevyResult};
 use bytes::{Bytes, BytesMut};
+use kevy_engine::keyspace::RenameByName;
 use kevy_engine::{Command, Effects};
 use kevy_log::epochs::Records;
 use kevy_proto::command::Flags;
@@ -18,12 +19,23 @@ use std::sync::MutexGuard;
 
 type Guard<'a> = (usize, MutexGuard<'a, Shard>);
 
+/// The first effects of a shard.
+#[derive(Clone, Copy, Debug, Default)]
+struct Prefix {
+    /// The shard's position among those that are held.
+    position: usize,
+    count: u64,
+    bytes: usize,
+}
+
 /// Locked shards, in order.
 #[derive(Debug)]
 pub(crate) struct Held<'a> {
     core: &'a Core,
     first: Guard<'a>,
     others: Vec<Guard<'a>>,
+    /// These effects are logged first, in this order, because some of them read keys of other shards.
+    ordered: Vec<Prefix>,
     /// Changes counted on all of them when they were locked.
     changes_before: u64,
     /// The locks were taken for a read. Set only under `Always`.
@@ -60,12 +72,20 @@ impl<'a> Held<'a> {
             core,
             first,
             others,
+            ordered: Vec::new(),
             changes_before: 0,
             is_read: false,
             now: core.clock.now(),
         };
-        // A store's own commands are in database 0. Following a server may have left another selected.
+        let needs_values = core.needs_values();
         for (_, shard) in held.shards() {
+            shard.keyspace.allow_derived_effects(!needs_values);
+            shard.keyspace.set_rename_by_name(if needs_values {
+                RenameByName::Never
+            } else {
+                RenameByName::WithinSlot
+            });
+            // A store's own commands are in database 0. Following a server may have left another selected.
             shard.keyspace.select(0);
             shard.effects.set_database(0);
         }
@@ -101,6 +121,9 @@ impl<'a> Held<'a> {
         if self.others.is_empty() {
             return take(self.first.1.effects.encoded());
         }
+        if !self.ordered.is_empty() {
+            return self.for_each_ordered(take);
+        }
         // Each shard has a copy of a flush or a swap. It ends the call, because transactions refuse such commands.
         let mut keyless = None;
         for effects in self.effects() {
@@ -114,6 +137,41 @@ impl<'a> Held<'a> {
         if let Some(encoded) = keyless {
             take(Requests::encoded(1, &encoded));
         }
+    }
+
+    #[cold]
+    fn for_each_ordered(&self, mut take: impl FnMut(Requests<'_>)) {
+        let effects: Vec<_> = self.effects().map(Effects::encoded).collect();
+        let mut taken = vec![Prefix::default(); effects.len()];
+        for prefix in self.ordered.iter().copied().chain(self.prefixes()) {
+            let before = std::mem::replace(&mut taken[prefix.position], prefix);
+            let bytes = &effects[prefix.position].bytes()[before.bytes..prefix.bytes];
+            take(Requests::encoded(prefix.count - before.count, bytes));
+        }
+    }
+
+    /// The effects that each shard has so far.
+    fn prefixes(&self) -> impl Iterator<Item = Prefix> {
+        self.effects()
+            .enumerate()
+            .map(|(position, effects)| Prefix {
+                position,
+                count: effects.encoded().len(),
+                bytes: effects.encoded().bytes().len(),
+            })
+    }
+
+    /// Logs the effects that the held shard `index` has so far before all effects that are ordered later, or never.
+    pub(crate) fn order_effects(&mut self, index: usize) {
+        let position = self.shards().position(|(held, _)| held == index);
+        let prefix = position.and_then(|position| self.prefixes().nth(position));
+        self.ordered.push(prefix.expect("the shard is held"));
+    }
+
+    /// Forgets the effects, which are settled or undone.
+    pub(crate) fn clear_effects(&mut self) {
+        self.ordered.clear();
+        self.shards().for_each(|(_, shard)| shard.effects.clear());
     }
 
     /// Gathers the effects in the buffer of the first shard. Returns its number and that buffer.

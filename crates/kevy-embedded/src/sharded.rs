@@ -6,6 +6,7 @@ use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
 use kevy_engine::executor::{self, Plan, Request, Shards, follows_patterns, keys_of_sort};
 use kevy_engine::{Command, Effects, Keyspace};
+use kevy_log::routing::lenders;
 use kevy_proto::command::Placement;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::key_of_effect;
@@ -114,6 +115,13 @@ impl Shards for Locked<'_, '_> {
             let owner =
                 key_of_effect(effect).map_or(host, |key| self.request.map.owner_of_key(key));
             shard(self.held, owner).effects.emit_again(effect);
+            // The effect must follow the earlier changes of its inputs, and precede the later ones.
+            let lenders = lenders(self.request.map, effect);
+            if !lenders.is_empty() {
+                for id in lenders.into_iter().chain([owner]) {
+                    self.held.order_effects(id.index());
+                }
+            }
         }
     }
 }

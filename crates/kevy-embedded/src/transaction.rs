@@ -188,6 +188,6 @@ impl Drop for Transaction<'_> {
                 was.into_iter().for_each(|entry| shard.keyspace.put(entry));
             }
         }
-        held.shards().for_each(|(_, shard)| shard.effects.clear());
+        held.clear_effects();
     }
 }

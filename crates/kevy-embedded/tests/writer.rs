@@ -1,5 +1,8 @@
 //! Stores that others follow: what a `ReplicaClient` pulls from them, other stores that hold the same, and how it all ends.
 
+#[path = "writer/derived_effects.rs"]
+mod derived_effects;
+
 use kevy_embedded::{Config, KevyError, Reply, Store, WriterReplica};
 use kevy_proto::log::Entry;
 use kevy_proto::replication::Handshake;

@@ -21,7 +21,7 @@ impl Log {
         if bytes == 0 {
             return self.gate_without_effects(held);
         }
-        let state = if let Some(writer) = writer {
+        let mut state = if let Some(writer) = writer {
             // Readers of the stream are promised an entry for each call, which the lanes would merge.
             let entry = held.entry();
             let state = self.append_alone(now, entry.len(), |out| out.extend_from_slice(&entry));
@@ -32,6 +32,10 @@ impl Log {
         } else {
             self.append_through_lane(held)
         };
+        for (_, shard) in held.shards() {
+            let read_bytes = shard.keyspace.take_derived_bytes();
+            state.journal.count_derived_bytes(read_bytes);
+        }
         let end = state.journal.end();
         let gate = self.hand_to_kernel(state);
         self.note_pending(held, end);

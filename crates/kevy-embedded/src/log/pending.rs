@@ -7,6 +7,7 @@ use kevy_engine::Command;
 use kevy_engine::commands::sort_follows_patterns;
 use kevy_log::COMMANDS;
 use kevy_proto::command::Flags;
+use kevy_proto::log::derived_request;
 use kevy_proto::resp::{Args, RequestBuffer};
 use std::collections::HashSet;
 
@@ -52,6 +53,10 @@ fn named_keys(command: &Command, args: Args<'_>) -> Option<RequestBuffer> {
 fn changed_keys(shard: &Shard) -> Option<HashSet<Vec<u8>>> {
     let mut changed = HashSet::new();
     for effect in shard.effects.iter() {
+        if derived_request(effect).is_some() {
+            changed.insert(effect.at(1).to_vec());
+            continue;
+        }
         let keys = named_keys(COMMANDS.find(effect).ok()?, effect)?;
         changed.extend(keys.args().iter().map(<[u8]>::to_vec));
     }

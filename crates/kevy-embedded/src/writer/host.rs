@@ -149,6 +149,8 @@ impl Host {
         self.for_each_link(writer, now, |link, id| {
             link.read(id, writer, &mut buffer, now)
         });
+        // This precedes the answer and the snapshot for a new replica, so that it can apply all entries behind them.
+        writer.publish_needs_values();
         if self.ends_at.is_some() {
             self.full_sync.end(core);
             self.close_those_that_have_all(&lock(&writer.stream));

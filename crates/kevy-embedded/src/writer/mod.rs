@@ -29,6 +29,7 @@ use kevy_proto::time::Instant;
 use kevy_replicate::{ReplicaStatus, Source, SourceConfig};
 use mio::{Poll, Waker};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{Builder, JoinHandle};
 use undurable::Undurable;
@@ -44,6 +45,8 @@ pub(crate) struct Writer {
     stream: Mutex<Stream>,
     /// An entry must be safe here before it is sent.
     log: Option<Arc<Log>>,
+    /// As [`Source::needs_values`], for calls that do not hold the stream's lock yet.
+    needs_values: AtomicBool,
     waker: Waker,
     /// For the thread, until it begins.
     host: Mutex<Option<Host>>,
@@ -165,6 +168,7 @@ impl Writer {
                 is_stopping: false,
             }),
             log: log.map(Arc::clone),
+            needs_values: AtomicBool::new(false),
             waker,
             host: Mutex::new(Some(host)),
         })
@@ -191,6 +195,17 @@ impl Writer {
         if let Err(error) = self.waker.wake() {
             tracing::error!("Waking the replication thread failed: {error}");
         }
+    }
+
+    /// Whether a replica cannot apply effects that compute a key from others.
+    #[inline]
+    pub(crate) fn needs_values(&self) -> bool {
+        self.needs_values.load(Ordering::SeqCst)
+    }
+
+    fn publish_needs_values(&self) {
+        let needs_values = lock(&self.stream).source.needs_values();
+        self.needs_values.store(needs_values, Ordering::SeqCst);
     }
 
     /// Appends and sends an entry of a store without files.
