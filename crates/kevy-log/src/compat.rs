@@ -1,12 +1,12 @@
-//! Released items that kevy no longer uses. They load the snapshot of a full sync into one keyspace.
+//! Released items that kevy no longer uses. They served a log and a stream for each shard.
 #![expect(deprecated, reason = "released items have to keep working")]
 
-use crate::SnapshotReader;
 use crate::replay::{changes_libraries, replay_selected};
+use crate::{Journal, Loader, SnapshotReader};
 use kevy_engine::Keyspace;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
-use kevy_proto::log::{Entry, SurveyedRun, key_of_effect};
+use kevy_proto::log::{Entries, Entry, Requests, SurveyedRun, TransactionPart, key_of_effect};
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
 
@@ -109,6 +109,41 @@ impl IncomingSnapshot {
             None if is_complete => Ok(self.content),
             None => Err(format!("it is incomplete after {found} keys")),
         }
+    }
+}
+
+impl Journal {
+    /// Looks at a part that is appended.
+    #[deprecated(note = "use `Journal::note`")]
+    pub fn note_part(&mut self, part: &TransactionPart) {
+        self.survey.note_part(part);
+    }
+
+    /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
+    #[deprecated(note = "keep the effects until `Journal::synced` has passed them")]
+    pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {
+        for entry in self.writer.undurable().flat_map(Entries::of).flatten() {
+            match entry {
+                Entry::Effects(requests) | Entry::Part(_, requests) => take(Some(requests)),
+                // Its first pieces may be durable, and gone from here.
+                Entry::Piece(_) => take(None),
+                Entry::Dropped { .. }
+                | Entry::Skipped { .. }
+                | Entry::EarlierRunsSettled
+                | Entry::Position(_)
+                | Entry::Reached(_)
+                | Entry::SnapshotBegin(_)
+                | Entry::SnapshotEnd { .. } => {}
+            }
+        }
+    }
+}
+
+impl Loader {
+    /// Whether [`Loader::recover`] has found that some log lacks writes which preceded those of another.
+    #[deprecated(note = "one log is never rolled back")]
+    pub fn rolls_back(&self) -> bool {
+        self.ends().is_some()
     }
 }
 

@@ -28,7 +28,7 @@ use super::snapshot::SnapshotWriter;
 use super::survey::Survey;
 use super::writer::{LogWriter, Operation, SyncPolicy};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{Entry, FileKind, SegmentHeader, TransactionPart};
+use kevy_proto::log::{Entry, FileKind, SegmentHeader};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,12 +58,12 @@ pub struct JournalConfig {
 #[derive(Debug)]
 pub struct Journal {
     config: JournalConfig,
-    writer: LogWriter,
+    pub(crate) writer: LogWriter,
     segment_file: Arc<str>,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
     /// What the log tells about transactions.
-    survey: Survey,
+    pub(crate) survey: Survey,
     chore: Chore,
     /// An operation of the chore is under way.
     is_chore_busy: bool,
@@ -185,11 +185,6 @@ impl Journal {
     /// Looks at an entry that is appended.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);
-    }
-
-    /// Looks at a part that is appended.
-    pub fn note_part(&mut self, part: &TransactionPart) {
-        self.survey.note_part(part);
     }
 
     /// Where the log ends: what was appended last is durable once [`Journal::synced`] has come here.

@@ -82,7 +82,7 @@ pub use repair::{
 };
 pub use replay::replay;
 #[doc(hidden)]
-pub use replay::{COMMANDS, Effect, Replayer, changes_libraries};
+pub use replay::{COMMANDS, Effect, Replayer, changes_libraries, prefetcher};
 pub use rollback::check_rollback;
 #[doc(hidden)]
 pub use scrub::{Scrub, ScrubNews};

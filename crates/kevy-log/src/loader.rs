@@ -162,11 +162,6 @@ impl Loader {
         self.begin_load(&judge(surveys));
     }
 
-    /// Whether [`Loader::recover`] has found that some log lacks writes which preceded those of another.
-    pub fn rolls_back(&self) -> bool {
-        self.ends.is_some()
-    }
-
     pub(crate) fn ends(&self) -> Option<&Ends> {
         self.ends.as_ref()
     }

@@ -93,12 +93,9 @@ pub(super) fn replay_selected(
     let mut effects = Effects::off();
     let mut replayer = Replayer::default();
     let (mut failed, selected) = (None, keyspace.database());
-    let (mut keys, mut count) = (requests.first_arguments(), 0_usize);
+    let mut prefetch = prefetcher(*requests);
     requests.for_each(|args| {
-        if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) && requests.len() > 1 {
-            keyspace.prefetch_keys(&mut keys);
-        }
-        count += 1;
+        prefetch(keyspace);
         if is_label(args) || !selects(args) {
             return;
         }
@@ -116,6 +113,19 @@ pub(super) fn replay_selected(
     });
     keyspace.select(selected);
     failed.map_or(Ok(()), Err)
+}
+
+/// Returns a function to call before each of the `requests` is applied. It prefetches their keys, several at a time.
+#[doc(hidden)]
+#[inline]
+pub fn prefetcher(requests: Requests<'_>) -> impl FnMut(&Keyspace) {
+    let (mut keys, mut count) = (requests.first_arguments(), 0_usize);
+    move |keyspace| {
+        if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) && requests.len() > 1 {
+            keyspace.prefetch_keys(&mut keys);
+        }
+        count += 1;
+    }
 }
 
 /// Whether a request concerns no key but libraries of functions, which are not in the keyspace.

@@ -1,11 +1,9 @@
-//! What a journal logs at the start and at the end of a run, and what a crash would take.
+//! What a journal logs at the start and at the end of a run.
 
 use super::{Chore, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
 use bytes::BytesMut;
-use kevy_proto::log::{
-    Entries, Entry, Requests, push_dropped, push_earlier_runs_settled, push_skipped,
-};
+use kevy_proto::log::{Entry, push_dropped, push_earlier_runs_settled, push_skipped};
 use kevy_proto::time::Instant;
 
 /// How often a shutdown begins a new segment, if entries keep coming.
@@ -56,24 +54,6 @@ impl Journal {
     pub fn settle_earlier_runs(&mut self, now: Instant, epoch: u64) {
         self.append(now, epoch, push_earlier_runs_settled);
         self.note(&Entry::EarlierRunsSettled);
-    }
-
-    /// Hands out what was appended and is not known to be durable; `None` for what is too long to stand in one frame.
-    pub fn for_each_undurable(&self, mut take: impl FnMut(Option<Requests<'_>>)) {
-        for entry in self.writer.undurable().flat_map(Entries::of).flatten() {
-            match entry {
-                Entry::Effects(requests) | Entry::Part(_, requests) => take(Some(requests)),
-                // Its first pieces may be durable, and gone from here.
-                Entry::Piece(_) => take(None),
-                Entry::Dropped { .. }
-                | Entry::Skipped { .. }
-                | Entry::EarlierRunsSettled
-                | Entry::Position(_)
-                | Entry::Reached(_)
-                | Entry::SnapshotBegin(_)
-                | Entry::SnapshotEnd { .. } => {}
-            }
-        }
     }
 
     /// Says whether an earlier crash still has consequences. If so, [`Journal::close`] ends with an entry that has no effect, and the

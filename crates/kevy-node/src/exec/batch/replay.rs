@@ -13,7 +13,7 @@ use kevy_engine::Keyspace;
 use kevy_engine::keyspace::{ExpiryMode, is_hidden_piece};
 use kevy_log::epochs::Records;
 use kevy_log::routing::{Keyspaces, Route, route, with_loans};
-use kevy_log::{Effect, Replayer, changes_libraries};
+use kevy_log::{Effect, Replayer, changes_libraries, prefetcher};
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{DERIVE, Requests, key_of_effect, split_effect};
 use kevy_proto::resp::Args;
@@ -343,13 +343,10 @@ impl Shard {
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
-        let (mut keys, mut count, mut applied) = (requests.first_arguments(), 0_usize, Ok(()));
+        let (mut prefetch, mut applied) = (prefetcher(*requests), Ok(()));
         let mut replayer = Replayer::default();
         requests.for_each(|effect| {
-            if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) && requests.len() > 1 {
-                self.stores.get(id).keyspace.prefetch_keys(&mut keys);
-            }
-            count += 1;
+            prefetch(&self.stores.latched(id).keyspace);
             if key_of_effect(effect).is_none() && !self.prepare_for_keyless(id, epoch, effect) {
                 return;
             }

@@ -13,9 +13,9 @@ use kevy_member::Written;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
+use kevy_replicate::ReplicaStatus;
 use kevy_replicate::psync::ReplicaReport;
 use roles::{fail_over, replica_of};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long `REPL.WAIT` waits if it is not told.
@@ -115,38 +115,12 @@ pub(super) fn report(answers: Vec<Answer>) -> ReplicationReport {
         .unwrap_or_default()
 }
 
-/// A replica, over all of its connections. Only a reader of the shards' views has several.
-pub(super) struct Together {
-    /// Where it is, and the port of its clients.
-    pub(super) address: (String, u16),
-    /// That of its connection which is least far.
-    pub(super) state: &'static str,
-    /// The last entry that it has applied.
-    pub(super) offset: u64,
-    /// For how long it has said nothing.
-    pub(super) lag: Duration,
-}
-
-/// The connected replicas, by name.
-pub(super) fn replicas_together(report: &ReplicationReport) -> BTreeMap<String, Together> {
-    let mut together: BTreeMap<String, Together> = BTreeMap::new();
+/// The connected replicas, in the order of their names.
+pub(super) fn connected_replicas(
+    report: &ReplicationReport,
+) -> impl Iterator<Item = &ReplicaStatus> {
     let replicas = report.replicas.iter();
-    for replica in replicas.filter(|replica| !replica.peer.is_empty()) {
-        let known = together
-            .entry(replica.id.clone())
-            .or_insert_with(|| Together {
-                address: address_of(replica),
-                state: replica.state,
-                offset: replica.offset,
-                lag: Duration::ZERO,
-            });
-        known.offset = known.offset.min(replica.offset);
-        known.lag = known.lag.max(replica.lag.unwrap_or_default());
-        if replica.state != "online" {
-            known.state = replica.state;
-        }
-    }
-    together
+    replicas.filter(|replica| !replica.peer.is_empty())
 }
 
 /// `CLIENT KILL TYPE replica | master`.
@@ -156,7 +130,7 @@ pub(super) fn cut_links(side: Side) -> Outcome {
         let is_linked =
             matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
         let count = match side {
-            Side::Replicas => replicas_together(&report).len() + shard.redis_replicas().len(),
+            Side::Replicas => connected_replicas(&report).count() + shard.redis_replicas().len(),
             Side::Primary => is_linked.into(),
         };
         if count > 0 {
@@ -192,9 +166,8 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 reply.integer(offset.cast_signed());
             }
             Standing::Alone | Standing::Primary => {
-                let of_kevy = replicas_together(&report)
-                    .into_values()
-                    .map(|of| (of.address, of.offset));
+                let of_kevy = connected_replicas(&report)
+                    .map(|replica| (address_of(replica), replica.offset));
                 let of_redis = shard
                     .redis_replicas()
                     .into_iter()

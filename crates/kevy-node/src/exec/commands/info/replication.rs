@@ -1,9 +1,9 @@
 //! `INFO replication`: Redis's fields; offsets count entries of the log.
 
 use super::{Total, lines, redis_link, section};
-use crate::exec::commands::replication::replicas_together;
+use crate::exec::commands::replication::connected_replicas;
 use crate::group::FailoverState;
-use crate::replication::{RedisReport, ReplicationReport, Standing};
+use crate::replication::{RedisReport, ReplicationReport, Standing, address_of};
 use crate::shard::Shard;
 use kevy_proto::replication::HistoryId;
 use std::fmt::Write;
@@ -36,9 +36,10 @@ fn replicas(shard: &Shard, report: &ReplicationReport) -> String {
             lag.as_secs()
         )
     };
-    let of_kevy = replicas_together(report)
-        .into_values()
-        .map(|of| row(&of.address, of.state, of.offset, of.lag));
+    let of_kevy = connected_replicas(report).map(|replica| {
+        let lag = replica.lag.unwrap_or_default();
+        row(&address_of(replica), replica.state, replica.offset, lag)
+    });
     let own_offset = report.offset;
     let of_redis = shard.redis_replicas().into_iter().map(|of| {
         format!(
