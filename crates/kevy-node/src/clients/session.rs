@@ -47,6 +47,8 @@ pub struct Session {
     pub(crate) is_sentinel: bool,
     /// Cleared while its input has to run request by request.
     pub(crate) may_batch: bool,
+    /// Its input has come back from a batch that was not admitted.
+    pub(crate) is_handed_back: bool,
     /// The host wants it on another shard.
     pub(crate) is_leaving: bool,
     /// Its next `EXEC` fails as if a watched key had changed.
@@ -233,6 +235,7 @@ impl Session {
             has_passed_barrier: false,
             is_sentinel: false,
             may_batch: false,
+            is_handed_back: false,
             is_leaving: false,
             has_failed_watch: false,
             is_throttled: false,

@@ -141,8 +141,8 @@ impl Shard {
                     window.advance();
                     position = end;
                 }
-                Next::Batch(id) => {
-                    position += self.queue_for_owner((session, &decoder), &mut window, input, id);
+                Next::Batch(to) => {
+                    position += self.queue_for_owner((session, &decoder), &mut window, input, to);
                 }
                 // It is decoded again once it may run.
                 Next::Wait => break,

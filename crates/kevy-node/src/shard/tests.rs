@@ -24,6 +24,7 @@ mod gate_tests;
 mod gather_tests;
 mod hold_tests;
 mod limit_tests;
+mod long_work_tests;
 mod memory_tests;
 mod multi_tests;
 mod queue_tests;

@@ -16,8 +16,8 @@ use kevy_proto::time::UnixMillis;
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use smallvec::SmallVec;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU8;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU8, AtomicU32};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
@@ -35,6 +35,8 @@ pub(super) struct Table {
     permit: Arc<Mutex<CachePadded<()>>>,
     /// By store: how often the present holder of its latch was found there, up to [`STALLED`].
     stalled: Box<[AtomicU8]>,
+    /// By store: how many of its queued parts and running units may take long.
+    long_work: Box<[CachePadded<AtomicU32>]>,
 }
 
 /// One shard's hold on a store.
@@ -43,6 +45,8 @@ pub(super) struct Latch {
     pub(super) guard: Option<ArcMutexGuard<RawMutex, Store>>,
     /// The unit at work uses the store.
     is_used: bool,
+    /// The hold counts as long work until it ends.
+    is_long: bool,
 }
 
 impl Latch {
@@ -62,6 +66,7 @@ impl Table {
         let stores: Box<[_]> = stores.map(|store| Arc::new(Mutex::new(store))).collect();
         Self {
             stalled: stores.iter().map(|_| AtomicU8::new(0)).collect(),
+            long_work: stores.iter().map(|_| CachePadded::default()).collect(),
             by_shard: stores,
             permit: Arc::default(),
         }
@@ -220,6 +225,33 @@ impl Stores {
         table.stalled[id.index()].load(Relaxed) == STALLED && table.by_shard[id.index()].is_locked()
     }
 
+    /// Whether a part that is queued for the store now may have to wait long. Only a hint.
+    pub(crate) fn has_long_work(&self, id: ShardId) -> bool {
+        self.shared.table.long_work[id.index()].load(SeqCst) > 0 || self.is_stalled(id)
+    }
+
+    pub(crate) fn begin_long_work(&self, id: ShardId) {
+        self.shared.table.long_work[id.index()].fetch_add(1, SeqCst);
+    }
+
+    pub(crate) fn end_long_work(&self, id: ShardId) {
+        let before = self.shared.table.long_work[id.index()].fetch_sub(1, SeqCst);
+        assert!(before > 0, "the work was counted");
+    }
+
+    /// Counts the unit at work as long work on each of its stores, until their latches are released.
+    pub(crate) fn hold_for_long(&mut self) {
+        for id in &self.held {
+            if !std::mem::replace(&mut self.latches[id.index()].is_long, true) {
+                self.begin_long_work(*id);
+            }
+        }
+        // The holder of the permit may have admitted a batch already. Once that is queued, the unit finds it and runs it first.
+        for _ in (0..SPINS).take_while(|_| self.shared.table.permit.is_locked()) {
+            std::hint::spin_loop();
+        }
+    }
+
     #[inline]
     fn latch_with(
         &mut self,
@@ -319,6 +351,10 @@ impl Stores {
             let stalled = &self.shared.table.stalled[id.index()];
             if stalled.load(Relaxed) > 0 {
                 stalled.store(0, Relaxed);
+            }
+            if self.latches[id.index()].is_long {
+                self.latches[id.index()].is_long = false;
+                self.end_long_work(id);
             }
             self.latches[id.index()].guard = None;
         }

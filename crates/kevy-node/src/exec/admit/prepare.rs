@@ -26,10 +26,18 @@ pub(in crate::exec) enum Next {
     Busy,
     /// It stays in the session's input.
     Wait,
-    /// It is to be queued for this store, with the rest of the pipeline.
-    Batch(ShardId),
+    /// It is to be queued for its store, with the rest of the pipeline.
+    Batch(Handoff),
     /// It goes to the member at this place in the table.
     Forward(usize),
+}
+
+/// A request that is left to the owner of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::exec) struct Handoff {
+    pub(in crate::exec) store: ShardId,
+    /// The request is known to loop or to walk a large value. Otherwise the store was only in use.
+    pub(in crate::exec) may_take_long: bool,
 }
 
 impl Shard {
@@ -72,7 +80,7 @@ impl Shard {
             Handler::Engine(_) => self.latch_for_keys(session, found, args),
             Handler::Node(command) => self.latch_for_node(session, command, args),
         };
-        let next = match next.and_then(|next| self.take_place(next)) {
+        let next = match next.and_then(|next| self.take_place(next, session, found, args)) {
             Ok(next) => next,
             Err(Unavailable::Busy) => Next::Busy,
             Err(Unavailable::Stalled) => {
@@ -105,7 +113,16 @@ impl Shard {
     }
 
     #[inline]
-    fn take_place(&mut self, next: Next) -> Result<Next, Unavailable> {
+    fn take_place(
+        &mut self,
+        next: Next,
+        session: &Session,
+        found: Found,
+        args: Args<'_>,
+    ) -> Result<Next, Unavailable> {
+        if next == Next::Unit && self.may_delay_pins(found.index) {
+            self.announce_if_long(session, found, args);
+        }
         while next == Next::Unit && !self.begin_unit() {
             self.acquire_in_order()?;
         }
@@ -149,9 +166,14 @@ impl Shard {
             && self.commands.class(found.index) != Class::Other
             && self.may_batch(session)
         {
-            if !self.try_latch_idle(id) || self.may_be_slow(id, found, args) {
+            let is_latched = self.try_latch_idle(id);
+            let may_take_long = is_latched && self.may_be_slow(id, found, args);
+            if !is_latched || may_take_long {
                 self.stores.release();
-                return Ok(Next::Batch(id));
+                return Ok(Next::Batch(Handoff {
+                    store: id,
+                    may_take_long,
+                }));
             }
         } else if may_wait && self.waits_in_order(session, command) {
             // An ordered waiter is registered under the permit.

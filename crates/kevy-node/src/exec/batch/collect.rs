@@ -5,6 +5,7 @@ use super::part::{Argument, Caller, Part, Share, Step};
 use super::{Batch, FULL_COST, Pipeline, Reply, Request};
 use crate::base::Mutation;
 use crate::clients::{Session, State};
+use crate::exec::admit::prepare::Handoff;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::{Decoded, Window};
 use crate::shard::Shard;
@@ -121,8 +122,15 @@ impl Shard {
         (session, decoder): (&mut Session, &Decoder),
         window: &mut Window,
         input: &[u8],
-        store: ShardId,
+        Handoff {
+            store,
+            may_take_long,
+        }: Handoff,
     ) -> usize {
+        if may_take_long {
+            // The request must not share its part with pipelines that pin an epoch.
+            self.submit_batch();
+        }
         let count = self.select_requests(session, window, input);
         if count == 0 {
             session.may_batch = false;
@@ -134,6 +142,7 @@ impl Shard {
         let part = open.and_then(|open| open.parts[store.index()].as_mut());
         let part = part.expect("it has the request");
         (part.extra_cost, part.is_slow) = (part.extra_cost + FULL_COST, true);
+        part.may_take_long |= may_take_long;
         end - start
     }
 
@@ -220,6 +229,11 @@ impl Shard {
                 .batch
                 .script_version
                 .get_or_insert(self.scripts.known_version());
+            let part = collector.part(request.store.expect("it was located"));
+            // The analysis is skipped where it cannot matter.
+            if self.durability.has_log() && !(part.may_take_long || part.needs_pin) {
+                part.may_take_long = self.scripts.analysis(request.command(), args).may_loop;
+            }
         }
         collector.add(request, spans, positions)
     }

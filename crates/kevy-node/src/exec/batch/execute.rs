@@ -80,12 +80,19 @@ impl Shard {
             }
             unix = unix.max(part.stamp.unix);
             self.run_part(&mut part);
-            self.return_part(part);
+            self.return_queued_part(part);
         }
         self.env.set_unix(unix);
         self.stores.widen_to(&held);
         let exec = &mut self.exec;
         (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
+    }
+
+    fn return_queued_part(&mut self, part: Box<Part>) {
+        if part.is_long_work() {
+            self.stores.end_long_work(part.store);
+        }
+        self.return_part(part);
     }
 
     pub(super) fn return_part(&mut self, part: Box<Part>) {
@@ -170,6 +177,9 @@ impl Shard {
         };
         self.act_for(caller, limit);
         self.want_effects(id);
+        if part.is_slow && steps.start == 0 {
+            self.announce_part_if_long(part);
+        }
         // If nobody watches the keys, the effects of many steps are recorded at once.
         let store = self.stores.get(id);
         let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
@@ -318,7 +328,7 @@ impl Shard {
                     self.stores.unpin(epoch);
                 }
                 self.complete_records(&part);
-                self.return_part(part);
+                self.return_queued_part(part);
             }
         }
     }

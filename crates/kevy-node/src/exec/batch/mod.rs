@@ -3,6 +3,7 @@
 //! * `select` finds the requests of a pipeline that need nothing from another store, and `collect` sorts them into the open
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
+//! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
 //! * `execute` runs the parts of a latched store;
 //! * `assemble` puts the replies back in the order of the requests;
 //! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
@@ -14,6 +15,7 @@ mod collect;
 mod cut;
 mod delegate;
 mod execute;
+mod long_work;
 mod part;
 mod queues;
 mod replay;

@@ -34,6 +34,8 @@ pub(crate) struct Part {
     pub(super) extra_cost: usize,
     /// It has a request that would hold up the sender, and so is worth waking an inactive owner for.
     pub(super) is_slow: bool,
+    /// It has a script with a loop, or a command that is known to walk a large value.
+    pub(super) may_take_long: bool,
     pub(super) writes: bool,
     /// Other parts count on it, so it cannot be refused.
     pub(super) has_shares: bool,
@@ -179,6 +181,11 @@ impl Part {
         self.stamp.epoch.filter(|_| self.needs_pin)
     }
 
+    /// Whether it counts as long work of its store from when it is queued. Behind a pin, further pins do no more harm.
+    pub(super) fn is_long_work(&self) -> bool {
+        self.may_take_long && !self.needs_pin
+    }
+
     /// About how long it takes, in lookups.
     pub(super) fn cost(&self) -> usize {
         self.steps.len() + self.extra_cost
@@ -205,7 +212,7 @@ impl Part {
         self.steps.clear();
         self.callers.clear();
         (self.extra_replies, self.extra_cost) = (0, 0);
-        self.is_slow = false;
+        (self.is_slow, self.may_take_long) = (false, false);
         (self.writes, self.has_shares, self.needs_pin) = (false, false, false);
         let Replies {
             mut bytes,

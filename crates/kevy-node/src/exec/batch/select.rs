@@ -211,11 +211,7 @@ impl Shard {
     ) -> bool {
         self.metrics.grows_with_values(found.index)
             && self.spares_clients(id)
-            && self
-                .stores
-                .get(id)
-                .database(self.exec.unit.selection.database)
-                .has_pieces(key)
+            && self.is_large(id, key)
     }
 
     /// Latches a store for a request to run here and now, unless it would have to wait or do another shard's work first.

@@ -78,8 +78,8 @@ impl Shard {
         let slots = self.stores.ordered_slots();
         let is_awaited = |key| slots.contains(slot_of(key));
         self.shared.queues.len(part.store) < QUEUED_PARTS
-            // Its pinned epoch would make all writes wait for a stalled store.
-            && !(part.needs_pin && self.stores.is_stalled(part.store))
+            // Its pinned epoch would make all writes wait for the long work.
+            && !(part.needs_pin && self.durability.has_log() && self.stores.has_long_work(part.store))
             && !(part.writes && slots.any() && part.keys(input).any(is_awaited))
     }
 
@@ -89,6 +89,7 @@ impl Shard {
         let pins = stores(|part| part.needs_pin).count() as u64;
         let writers: SmallVec<[_; 8]> = stores(|part| part.writes).collect();
         let is_pinned = pins > 0 && self.durability.has_log() && !self.breaks_order();
+        stores(|part| part.is_long_work()).for_each(|id| self.stores.begin_long_work(id));
         let view = self.leased_view();
         let place = self.exec.batches.free_place();
         let parts = &mut batch.parts;
@@ -156,6 +157,7 @@ impl Shard {
                 .complete(pipeline.reply_number, BytesMut::new());
             if session.put_back(&batch.input[pipeline.input.clone()]) {
                 (session.state, session.may_batch) = (State::Open, false);
+                session.is_handed_back = true;
             }
             self.exec.batches.released.push_back(session.slot);
         }

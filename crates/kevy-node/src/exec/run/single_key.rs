@@ -28,7 +28,8 @@ impl Shard {
         let mut id = window.single_store(0).filter(|_| self.is_usual(session))?;
         let mut end = None;
         while let Some(allowed) = self.begin_usual_unit(session, id) {
-            if !(self.takes_any_key(id, allowed)
+            let is_quick = !self.may_delay_pins(window.get(0).found.index);
+            if !((self.takes_any_key(id, allowed) && is_quick)
                 || self.is_quick_and_admitted((id, allowed), window, 0, input))
             {
                 self.stores.release_stores();
@@ -50,7 +51,7 @@ impl Shard {
         allowed == Allowed::Writes && id == self.env.id() && self.scopes.is_none()
     }
 
-    /// Whether a request to the latched store is neither refused nor better left to the owner.
+    /// Whether a request to the latched store is not refused, better left to the owner, or to be announced as long work.
     #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,
@@ -63,6 +64,7 @@ impl Shard {
         allowed.includes(request.traits.may_write)
             && self.scope_admits(key, request.traits.may_write)
             && !self.may_be_slow_on(id, request.found, key)
+            && !(self.may_delay_pins(request.found.index) && self.is_large(id, key))
     }
 
     /// Whether nothing queues, forwards, holds back or watches the session's commands. No command with one key changes that.
@@ -127,7 +129,8 @@ impl Shard {
                 || self.is_over(slice, session);
             if !is_done
                 && window.single_store(1) == Some(id)
-                && (takes_any_key || self.is_quick_and_admitted((id, allowed), window, 1, input))
+                && ((takes_any_key && !self.may_delay_pins(window.get(1).found.index))
+                    || self.is_quick_and_admitted((id, allowed), window, 1, input))
             {
                 window.advance();
                 continue;

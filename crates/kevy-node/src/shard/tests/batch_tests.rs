@@ -27,7 +27,7 @@ impl Process {
     }
 
     /// Ends a turn of the client's shard while the others stand still.
-    fn output_of(&mut self, (shard, slot): Client) -> String {
+    pub(super) fn output_of(&mut self, (shard, slot): Client) -> String {
         let shard = &mut self.shards[usize::from(shard)];
         shard.replicate();
         while shard.poll_output().is_some() {}
@@ -36,7 +36,7 @@ impl Process {
         String::from_utf8(output).expect("text")
     }
 
-    fn batches(&self) -> u64 {
+    pub(super) fn batches(&self) -> u64 {
         self.shards
             .iter()
             .map(|of| of.metrics.read_stats().batches)

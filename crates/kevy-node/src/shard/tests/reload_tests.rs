@@ -42,11 +42,22 @@ impl Durable {
 
     /// A process that has not read its files yet.
     pub(super) fn loading(
+        settings: Settings,
+        shards: u16,
+        fsync: AppendFsync,
+        disk: MemoryDisk,
+        run: u64,
+    ) -> Self {
+        Self::with_fine_clock(settings, shards, fsync, disk, run, None)
+    }
+
+    pub(super) fn with_fine_clock(
         mut settings: Settings,
         shards: u16,
         fsync: AppendFsync,
         mut disk: MemoryDisk,
         run: u64,
+        fine_clock: Option<fn() -> Instant>,
     ) -> Self {
         settings.server.threads = shards;
         settings.persistence.appendfsync = fsync;
@@ -62,7 +73,10 @@ impl Durable {
             id: ShardId(id),
             settings: Arc::clone(&settings),
             seed: run + u64::from(id),
-            process: super::super::Process::default(),
+            process: super::super::Process {
+                fine_clock,
+                ..Default::default()
+            },
             now: Now::default(),
             journal: Some(journal),
             replication: ReplicationConfig::default(),

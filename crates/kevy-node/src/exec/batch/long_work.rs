@@ -1,0 +1,69 @@
+//! Announces work that may hold a store for long, so that no batch pins an epoch behind it (decision 0021).
+//!
+//! Such a pin would keep all later writes out of the log. The batch is handed back instead, and only its own sessions wait.
+
+use super::part::Part;
+use crate::clients::Session;
+use crate::exec::parse::command_table::{Found, Handler};
+use crate::shard::Shard;
+use kevy_proto::command::Flags;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::Args;
+
+impl Shard {
+    /// Whether the command of this number can take long, while another shard can pin an epoch.
+    #[inline]
+    pub(in crate::exec) fn may_delay_pins(&self, index: usize) -> bool {
+        self.metrics.grows_with_values(index)
+            && self.shards() > 1
+            && self.durability.has_log()
+            && !self.stores.has_permit()
+    }
+
+    /// Announces the planned request if it may take long. Its stores are latched, and it has no place in the order yet.
+    #[inline(never)]
+    pub(in crate::exec) fn announce_if_long(
+        &mut self,
+        session: &Session,
+        found: Found,
+        args: Args<'_>,
+    ) {
+        // Otherwise pipelines of such requests would keep each other out of batches for good.
+        if !session.is_handed_back && self.may_take_long(found, args) {
+            self.stores.hold_for_long();
+        }
+    }
+
+    /// The same for a part that is about to run, and whose sender may have found the store latched and could not look at the values.
+    #[inline(never)]
+    pub(super) fn announce_part_if_long(&mut self, part: &Part) {
+        let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));
+        if !(part.needs_pin || part.may_take_long)
+            && steps.any(|step| self.may_delay_pins(step.index.into()))
+            && keys.any(|key| self.is_large(part.store, key))
+        {
+            self.stores.hold_for_long();
+        }
+    }
+
+    fn may_take_long(&mut self, found: Found, args: Args<'_>) -> bool {
+        // A transaction can hold any commands.
+        let Handler::Engine(command) = found.handler else {
+            return true;
+        };
+        let keys = self.exec.plan.keys().len();
+        keys == 0
+            || (command.flags.contains(Flags::RUNS_SCRIPT)
+                && self.scripts.analysis(command, args).may_loop)
+            || (0..keys).any(|at| {
+                let (position, id) = self.exec.plan.keys()[at];
+                self.is_large(id, args.at(position))
+            })
+    }
+
+    /// Whether a key of a latched store has a large value.
+    pub(in crate::exec) fn is_large(&mut self, id: ShardId, key: &[u8]) -> bool {
+        let database = self.exec.unit.selection.database;
+        self.stores.get(id).database(database).has_pieces(key)
+    }
+}
