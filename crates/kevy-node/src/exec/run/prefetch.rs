@@ -2,6 +2,7 @@
 
 use crate::base::Slot;
 use crate::clients::Session;
+use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
 use crate::shard::Shard;
 use crate::store::Stores;
@@ -10,11 +11,14 @@ use kevy_engine::keyspace::{Keyspace, Prefetch};
 use kevy_proto::command::Keys;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Span};
+use kevy_proto::slot::SlotMap;
 
 pub(crate) const BATCH_KEYS: usize = Keyspace::PREFETCHED_KEYS;
 
 /// How many keys of one command are prefetched. More would push the first out of the cache.
 const COMMAND_KEYS: usize = 512;
+/// A write with up to so many arguments has too few keys to overlap their cache misses by itself.
+const SHORT_WRITE_ARGUMENTS: usize = 17;
 /// With fewer keys in the process, they are in the cache anyway.
 const FEWEST_KEYS: usize = 8192;
 /// The first request of a connection is looked at only if it has no more arguments.
@@ -32,6 +36,8 @@ pub(in crate::exec) struct Prefetcher {
     /// Where the last keys were found, and how many of those places were used.
     found: Vec<Prefetch>,
     used: usize,
+    /// How many of the next commands with several keys were prefetched with their window.
+    covered_commands: usize,
     /// A buffer, kept for its memory.
     spans: Vec<Span>,
 }
@@ -62,6 +68,33 @@ impl Prefetcher {
             self.begin(id, stores.get(id).database(database), key);
         }
         is_latched
+    }
+
+    /// Takes the first step for all keys of the short writes, such as `MSET`, with which a window begins.
+    #[inline(never)]
+    fn begin_short_writes(
+        &mut self,
+        stores: &mut Stores,
+        (map, database): (SlotMap, u32),
+        window: &Window,
+        input: &[u8],
+    ) {
+        for (request, spans) in window.iter() {
+            let is_short_write = matches!(request.traits.class, Class::Split(_))
+                && request.traits.may_write
+                && spans.len() <= SHORT_WRITE_ARGUMENTS;
+            let keys = is_short_write.then(|| request.command().keys);
+            let Some(Keys::Range { first, step, .. }) = keys else {
+                return;
+            };
+            let (args, first, step) = (Args::new(input, spans), first as usize, step as usize);
+            for key in (first..args.len()).step_by(step).map(|at| args.at(at)) {
+                if !self.try_begin(stores, map.owner_of_key(key), database, key) {
+                    return;
+                }
+            }
+            self.covered_commands += usize::from(args.len() > first + step);
+        }
     }
 
     /// Hints for the next `count` keys. They fit as long as only `MGET` has run since they were prefetched.
@@ -115,6 +148,10 @@ impl Shard {
     ) {
         let prefetcher = &mut self.exec.prefetcher;
         if !prefetcher.is_worthwhile {
+            return;
+        }
+        if prefetcher.covered_commands > 0 {
+            prefetcher.covered_commands -= 1;
             return;
         }
         let database = self.exec.unit.selection.database;
@@ -177,6 +214,11 @@ impl Shard {
             return;
         }
         let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
+        prefetcher.covered_commands = 0;
+        if matches!(window.get(0).traits.class, Class::Split(_)) {
+            let database = session.selection.database;
+            prefetcher.begin_short_writes(&mut self.stores, (map, database), window, input);
+        }
         for (id, key) in window.keys(input, map) {
             if !prefetcher.try_begin(&mut self.stores, id, session.selection.database, key) {
                 break;
