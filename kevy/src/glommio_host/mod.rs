@@ -303,6 +303,8 @@ impl Storage for GlommioHost {
     fn await_sync(&mut self) {
         if let Some(syncer) = &mut self.syncer {
             syncer.wait();
+            // No doorbell tells of a sync that has ended meanwhile, so the next wait must look before it sleeps.
+            self.has_slept = false;
         }
     }
 

@@ -42,6 +42,8 @@ struct Outcome {
     result: Mutex<Option<io::Result<()>>>,
     has_result: AtomicBool,
     ended: Condvar,
+    /// The shard that has asked sleeps on `ended`, so it needs no doorbell. This changes only under the lock of `result`.
+    is_awaited: AtomicBool,
     /// How many results the shards have taken.
     taken: AtomicU64,
 }
@@ -75,9 +77,13 @@ impl SyncThread {
                 let mut slot = lock(&outcome.result);
                 *slot = Some(result);
                 outcome.has_result.store(true, SeqCst);
+                let is_awaited = outcome.is_awaited.swap(false, SeqCst);
                 drop(slot);
-                outcome.ended.notify_one();
-                bell.ring();
+                if is_awaited {
+                    outcome.ended.notify_one();
+                } else {
+                    bell.ring();
+                }
             }
         };
         std::thread::Builder::new()
@@ -88,7 +94,7 @@ impl SyncThread {
 }
 
 impl Syncer {
-    /// Starts the thread, unless another shard has. It rings `bell` after each sync of this shard.
+    /// Starts the thread, unless another shard has. It rings `bell` after each sync of this shard that ends outside of [`Syncer::wait`].
     ///
     /// # Errors
     /// If the process may not have another thread.
@@ -116,16 +122,26 @@ impl Syncer {
     }
 
     /// Sleeps until this shard's sync ends, if it does so within [`LONGEST_WAIT`] of its start.
+    /// The doorbell does not ring then, so the shard must call [`Syncer::poll`] before it sleeps again.
     pub(crate) fn wait(&mut self) {
         if let Some((began, _)) = self.began.filter(|_| self.is_busy())
             && let Some(left) = LONGEST_WAIT.checked_sub(began.elapsed())
         {
-            let is_running = |result: &mut Option<_>| result.is_none() && self.is_busy();
-            drop(self.outcome.ended.wait_timeout_while(
-                lock(&self.outcome.result),
-                left,
-                is_running,
-            ));
+            self.wait_at_most(left);
+        }
+    }
+
+    fn wait_at_most(&self, timeout: Duration) {
+        let outcome = &self.outcome;
+        let is_running = |result: &mut Option<_>| result.is_none() && self.is_busy();
+        let mut slot = lock(&outcome.result);
+        if is_running(&mut slot) {
+            outcome.is_awaited.store(true, SeqCst);
+            let waited = outcome.ended.wait_timeout_while(slot, timeout, is_running);
+            let (_slot, waited) = waited.unwrap_or_else(PoisonError::into_inner);
+            if waited.timed_out() {
+                outcome.is_awaited.store(false, SeqCst);
+            }
         }
     }
 
@@ -176,5 +192,38 @@ mod tests {
             assert_eq!((task, result.is_ok()), (DiskTask::LogSync, succeeds));
             assert!(!shards[0].is_busy() && shards[0].poll().is_none());
         }
+    }
+
+    #[test]
+    fn the_doorbell_rings_only_if_the_shard_has_stopped_waiting_for_the_sync() {
+        let mut poll = Poll::new().unwrap();
+        let waker = Waker::new(poll.registry(), Token(0)).unwrap();
+        let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
+        let (bell, thread) = (mesh::<()>(&doorbells)[0].bell(), SyncThread::default());
+        let mut shard = Syncer::start(bell, &thread).unwrap();
+        // The test passes each request on, and so decides when its sync can end.
+        let (requests, held) = channel();
+        let to_thread = std::mem::replace(&mut shard.requests, requests);
+        let (file, mut rung) = (
+            Arc::new(tempfile::tempfile().unwrap()),
+            Events::with_capacity(1),
+        );
+
+        shard.sync(Arc::clone(&file));
+        std::thread::scope(|scope| {
+            scope.spawn(|| shard.wait_at_most(Duration::from_mins(1)));
+            while !thread.outcome.is_awaited.load(SeqCst) {
+                std::thread::yield_now();
+            }
+            to_thread.send(held.recv().unwrap()).unwrap();
+        });
+        poll.poll(&mut rung, Some(Duration::ZERO)).unwrap();
+        assert!(rung.is_empty() && shard.poll().is_some());
+
+        shard.sync(file);
+        shard.wait_at_most(Duration::ZERO);
+        to_thread.send(held.recv().unwrap()).unwrap();
+        poll.poll(&mut rung, Some(Duration::from_mins(1))).unwrap();
+        assert!(!rung.is_empty() && shard.poll().is_some());
     }
 }
