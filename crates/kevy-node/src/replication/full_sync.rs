@@ -6,6 +6,7 @@
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
 use crate::durability::{Walk, Walked};
+use crate::metrics::Metrics;
 use kevy_log::SnapshotFrames;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
@@ -102,16 +103,14 @@ impl Replication {
     }
 
     /// Counts and logs what the source reports.
-    pub(crate) fn take_source_events(&mut self, cx: &mut Context<'_>) {
-        let stats = cx.metrics.stats();
+    pub(crate) fn take_source_events(&mut self, env: &mut Env, metrics: &mut Metrics) {
+        let stats = metrics.stats();
         while let Some(event) = self.source.poll_event() {
-            cx.env.emit(NodeEvent::Source(&event));
+            env.emit(NodeEvent::Source(&event));
             match event {
                 SourceEvent::Close { link, reason } => {
                     self.close_replica(link);
-                    if reason == kevy_replicate::CloseReason::Refused
-                        && !cx.env.logs_refusal(&event)
-                    {
+                    if reason == kevy_replicate::CloseReason::Refused && !env.logs_refusal(&event) {
                         continue;
                     }
                 }

@@ -373,10 +373,10 @@ impl Replication {
     }
 
     /// Answers whoever has waited for what this turn has brought.
-    pub(crate) fn finish_waits(&mut self, cx: &mut Context<'_>) {
-        self.tell_handed_over(cx.env);
+    pub(crate) fn finish_waits(&mut self, env: &mut Env) {
+        self.tell_handed_over(env);
         self.tell_stopped();
-        self.end_overdue_change(cx.env);
+        self.end_overdue_change(env);
     }
 
     /// When the next turn is due at the latest.

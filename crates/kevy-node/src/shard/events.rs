@@ -6,6 +6,7 @@ use crate::clients::PauseMode;
 use crate::durability::Log;
 use crate::election::{ElectionState, Elector};
 use crate::exec::{ControlMessage, Message};
+use crate::metrics::Metrics;
 use crate::replication::{Context, Replication};
 use crate::scopes::{Control, Scoping};
 use crate::store::Stores;
@@ -75,6 +76,17 @@ impl Shard {
     ) -> Option<R> {
         self.replication.as_ref()?;
         self.with_stream(|replication, cx| Some(call(replication.as_mut()?, cx)))
+    }
+
+    /// Calls a step of replication that does not need the log, whose lock stays free for the writes of other shards.
+    pub(super) fn with_replication_unlocked(
+        &mut self,
+        call: impl FnOnce(&mut Replication, &mut Env, &mut Metrics),
+    ) {
+        if let Some(replication) = &mut self.replication {
+            call(replication, &mut self.env, &mut self.metrics);
+            self.dispatch_events();
+        }
     }
 
     /// Calls the part in elections, on shard 0 and once the data is loaded.

@@ -87,10 +87,10 @@ impl Shard {
         self.follow_redis();
         self.go_on_installing();
         self.drive_full_syncs();
-        self.with_replication(Replication::take_source_events);
+        self.with_replication_unlocked(Replication::take_source_events);
         self.drive_scopes();
         self.note_replicated();
-        self.with_replication(Replication::finish_waits);
+        self.with_replication_unlocked(|replication, env, _| replication.finish_waits(env));
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
             && self.env.needs_resync()
             && let Some(mut log) = self.durability.own_log()
@@ -104,7 +104,7 @@ impl Shard {
         self.with_elector(|elector, cx| {
             cx.replication.describe_members(cx.env, elector.election());
         });
-        self.with_replication(|replication, cx| replication.drive_finder(cx.env));
+        self.with_replication_unlocked(|replication, env, _| replication.drive_finder(env));
         if self.clients.has_relayed() {
             self.relay_publications();
         }
@@ -113,7 +113,7 @@ impl Shard {
         self.review_hold();
         self.review_waits();
         self.handle_local();
-        self.with_replication(|replication, cx| replication.announce_links(cx.env));
+        self.with_replication_unlocked(|replication, env, _| replication.announce_links(env));
     }
 
     fn relay_publications(&mut self) {
