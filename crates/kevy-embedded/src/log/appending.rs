@@ -34,7 +34,7 @@ impl Log {
             return self.gate_without_effects(held);
         }
         let scopes = member.map(|member| (member, member.changed(held)));
-        let state = if let Some(writer) = writer {
+        let mut state = if let Some(writer) = writer {
             // Readers of the stream are promised an entry for each call, which the lanes would merge.
             let (entry, mut state) = (held.entry(), self.lock());
             append_entry(&mut state.journal, now, scopes, entry.len(), |out| {
@@ -51,6 +51,10 @@ impl Log {
         } else {
             self.append_through_lane(held, scopes)
         };
+        for (_, shard) in held.shards() {
+            let read_bytes = shard.keyspace.take_derived_bytes();
+            state.journal.count_derived_bytes(read_bytes);
+        }
         let end = state.journal.end();
         let gate = self.hand_to_kernel(state);
         self.note_pending(held, end);
