@@ -116,6 +116,11 @@ impl Follower {
         &self.saved
     }
 
+    /// Whether the copy has caught up with a writer in this run.
+    pub(super) fn has_been_current(&self) -> bool {
+        self.current_at.is_some()
+    }
+
     /// Whether the copy lags by more than `replica_max_staleness_ms`.
     pub(super) fn is_stale(&self, cx: &Context) -> bool {
         cx.policy

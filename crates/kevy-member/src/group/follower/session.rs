@@ -216,7 +216,8 @@ impl Session {
                     cx.notice(Notice::Subscribed(self.scope, false));
                     self.enter(cx, Phase::Streaming);
                 }
-                (Frame::FullSync(history), Phase::Waiting) => {
+                (Frame::FullSync(history), Phase::Waiting | Phase::Streaming) => {
+                    (self.unflushed, self.unsynced, self.applied) = (VecDeque::new(), None, None);
                     let phase = self.begin_full_sync(cx, history.clone().as_ref(), install)?;
                     self.enter(cx, phase);
                 }

@@ -19,6 +19,8 @@ pub(in crate::group) struct Subscriber {
     phase: Phase,
     /// The offset of the last record that was sent, or needed no sending.
     sent: u64,
+    /// The offset at which the last full sync began.
+    synced_at: u64,
     ack: Option<(u64, u64)>,
     /// The last offset behind which a sync was requested.
     sync_requested: Option<u64>,
@@ -63,6 +65,7 @@ impl Subscriber {
             request,
             phase: Phase::Starting,
             sent,
+            synced_at: 0,
             ack: None,
             sync_requested: None,
             copied: (0, 0),
@@ -132,6 +135,8 @@ impl Subscriber {
     pub(in crate::group) fn drive(&mut self, cx: &mut Context, is_paused: bool) -> Result<(), End> {
         while let Some(frame) = cx.links.pop(self.link) {
             match (frame, &self.phase) {
+                // It was sent before the full sync began.
+                (Frame::Ack(applied, _), _) if applied < self.synced_at => {}
                 (Frame::Ack(applied, durable), Phase::Streaming)
                     if applied.max(durable) <= self.sent =>
                 {
@@ -150,7 +155,18 @@ impl Subscriber {
             self.start(cx);
         }
         if matches!(self.phase, Phase::Streaming) && !(is_paused && self.is_caught_up) {
-            while cx.has_window(self.link) && self.send_records(cx)? {}
+            while cx.has_window(self.link) {
+                match self.send_records(cx) {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    // Another full sync would not catch up either.
+                    Err(gone) if self.has_reserve => return Err(gone.into()),
+                    Err(Gone) => {
+                        self.begin_full_sync(cx);
+                        break;
+                    }
+                }
+            }
             self.is_caught_up = self.sent >= cx.copy(self.scope).end();
         }
         Ok(())
@@ -170,6 +186,10 @@ impl Subscriber {
                 return;
             }
         }
+        self.begin_full_sync(cx);
+    }
+
+    fn begin_full_sync(&mut self, cx: &mut Context) {
         cx.links.send(self.link, &Frame::FullSync(self.history(cx)));
         let sync = FullSync::new(
             self.link,
@@ -180,7 +200,12 @@ impl Subscriber {
             sync,
             Selection::new(cx.router.table(), self.request.region.clone()),
         )));
-        (self.sent, self.has_reserve) = (cx.copy(self.scope).end(), true);
+        (self.sent, self.ack, self.has_reserve) = (cx.copy(self.scope).end(), None, true);
+        self.synced_at = if self.request.region.only().is_some() {
+            self.sent
+        } else {
+            0
+        };
     }
 
     fn resume(&mut self, cx: &mut Context) {
