@@ -86,7 +86,8 @@ impl Shard {
     fn enqueue(&mut self, mut batch: Batch) {
         let pins = batch.parts().filter(|part| part.needs_pin).count() as u64;
         let is_pinned = pins > 0 && self.durability.has_log() && !self.breaks_order();
-        stores(|part| part.is_long_work()).for_each(|id| self.stores.begin_long_work(id));
+        let long = batch.parts().filter(|part| part.is_long_work());
+        long.for_each(|part| self.stores.begin_long_work(part.store));
         let view = self.leased_view();
         let place = self.exec.batches.free_place();
         let parts = &mut batch.parts;
