@@ -72,7 +72,9 @@ impl Takeovers {
         let has_changed = self.writer.replace(member).is_some_and(|old| old != member);
         self.changes += u64::from(has_changed);
         let is_forced = self.forced.take() == Some(member);
-        let is_takeover = (self.moved_to.take() != Some(member) && has_changed) || is_forced;
+        // A writer that has lost its copy takes the scope over from a follower's.
+        let is_other_copy = has_changed || self.is_orphaned;
+        let is_takeover = (self.moved_to.take() != Some(member) && is_other_copy) || is_forced;
         self.is_orphaned = false;
         if is_takeover {
             let received = self.received.get(&member).cloned().unwrap_or_default();
