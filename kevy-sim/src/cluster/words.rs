@@ -49,8 +49,8 @@ struct Teller {
     promises: BTreeMap<u64, Promise>,
     /// By epoch: who was told to have its vote.
     votes: BTreeMap<u64, usize>,
-    /// By round: when it was told first.
-    rounds: BTreeMap<u64, Duration>,
+    /// By round: when it was told first, and the last epoch that went with it.
+    rounds: BTreeMap<u64, (Duration, u64)>,
     /// By epoch: how far it was as a candidate, at most: who was elected and catches up goes on asking for votes.
     offered: BTreeMap<u64, Rank>,
     /// Since it lost its disk, until it has a copy again: what primaries had since.
@@ -151,7 +151,7 @@ impl Words {
             ));
         }
         let rounds = &mut self.tellers[word.from].rounds;
-        rounds.entry(heartbeat.round).or_insert(word.at);
+        rounds.entry(heartbeat.round).or_insert((word.at, epoch)).1 = epoch;
         if let Some(Echo {
             round,
             promise: Some(promised),
@@ -179,9 +179,11 @@ impl Words {
 
     fn hear_promise(&mut self, word: &Word<'_>, round: u64, epoch: u64) -> Verdict {
         // A round of which not everything was sent: its receiver knows it, nobody else.
-        let Some(since) = self.tellers[word.to].rounds.get(&round).copied() else {
+        let Some((since, of_round)) = self.tellers[word.to].rounds.get(&round).copied() else {
             return Ok(());
         };
+        // A heartbeat names only its sender's epoch. The round shows to which one the promise was made.
+        let epoch = epoch.min(of_round);
         let teller = &mut self.tellers[word.from];
         let promise = teller.promises.entry(epoch).or_insert(Promise {
             leader: word.to,
