@@ -138,6 +138,8 @@ pub struct Wishes {
     pub wants_back: bool,
     /// It is the writer, and asks this member to follow, before a move.
     pub invited: Option<NodeId>,
+    /// It has won, and its clients still wait. A move ends only after that.
+    pub is_opening: bool,
 }
 
 wire_struct!(Wishes {
@@ -145,7 +147,8 @@ wire_struct!(Wishes {
     follows,
     configured,
     wants_back,
-    invited
+    invited,
+    is_opening
 });
 
 /// The members that have every acknowledged write. A writer relies on such a set once a majority has stored it. The greater of

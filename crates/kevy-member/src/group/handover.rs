@@ -200,8 +200,12 @@ impl Handover {
             domain.leads() || (domain.leader(cx.peers()).is_some() && !is_elected);
         let is_given_up =
             cx.peers().is_down(self.target) || self.quiesced(cx.now) >= cx.timing().quiesce_limit;
-        let is_over =
-            is_standing_in || writer(cx, self.scope).is_some() || has_other_winner || is_given_up;
+        let is_opening = |index| {
+            cx.status(self.scope, index)
+                .is_some_and(|status| status.wishes.is_opening)
+        };
+        let is_open = writer(cx, self.scope).is_some_and(|index| !is_opening(index));
+        let is_over = is_standing_in || is_open || has_other_winner || is_given_up;
         is_over.then(|| {
             if has_opened || is_standing_in {
                 Outcome::Committed

@@ -26,6 +26,8 @@ pub(super) struct Intent {
     pub(super) forced: Option<Regions<bool>>,
     /// This member is the configured writer, has lost its copy or its state, and is to get the scope back.
     pub(super) wants_back: bool,
+    /// By the last view, clients wait for this member to open the scope.
+    pub(super) is_opening: bool,
 }
 
 impl Intent {
@@ -71,6 +73,7 @@ impl Intent {
             configured: Some(cx.row(scope).writer),
             wants_back: self.wants_back,
             invited,
+            is_opening: self.is_opening,
         };
         let local = cx.group.domain_mut(scope.index()).0.local_mut();
         (local.wishes, local.synced, local.is_withdrawn) = (wishes, synced, cx.is_leaving);
@@ -84,7 +87,7 @@ impl Intent {
             .in_sync()
             .filter(|_| domain.role() != RoleName::Recovering)
         {
-            let has_lost_it = set.writer == own && !is_standby(cx, scope);
+            let has_lost_it = set.writer == own && set.start.term > 0 && !is_standby(cx, scope);
             let is_stand_in = Some(set.writer) == row.fallback || set.placement.is_takeover;
             self.wants_back |= has_lost_it
                 || (is_stand_in && !domain.ballot().is_trusted)

@@ -183,6 +183,14 @@ impl Scope {
             return false;
         }
         let is_last_writer = domain.in_sync().is_some_and(|set| set.writer == cx.own());
+        // The clients of a returning writer expect it to have their writes, also those that went to its fallback.
+        let is_replaced = cx.row(self.index).writer == cx.own()
+            && domain.in_sync().is_some_and(|set| {
+                set.placement.is_takeover && !is_last_writer && !is_gone(cx, set.writer)
+            });
+        if is_replaced && !self.follower.has_been_current() {
+            return false;
+        }
         matches!(domain.duty(), Duty::Ready | Duty::Open)
             || (domain.local().wishes.follows
                 && (domain.ballot().is_trusted || self.follower.is_streaming())

@@ -114,9 +114,14 @@ impl Elector {
             RoleName::Writer => "primary",
         };
         let (primary, voters) = (self.primary_id(), self.members().quorum());
+        // A member with scopes is heard, but takes no part.
+        let is_absent = |index| {
+            self.members().is_down(index)
+                || (now >= self.starts_until && self.status(index).is_none())
+        };
         let down = membership
             .others()
-            .filter(|index| voters.is_voter(*index) && self.members().is_down(*index));
+            .filter(|index| voters.is_voter(*index) && is_absent(*index));
         let (down, members): (Vec<_>, _) = (
             down.map(|index| self.members().id(index).to_string())
                 .collect(),

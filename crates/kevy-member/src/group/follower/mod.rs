@@ -151,14 +151,14 @@ impl Follower {
         {
             self.session = Some(Session::connect(cx, self.scope, upstream));
         }
-        if cx.policy.max_staleness.is_some() {
+        if cx.policy.max_staleness.is_some() || !self.has_been_current() {
             self.note_staleness(cx);
         }
     }
 
     /// The writer's heartbeats tell where its stream ends.
     fn note_staleness(&mut self, cx: &mut Context) {
-        let was_stale = self.is_stale(cx);
+        let before = (self.is_stale(cx), self.has_been_current());
         let writer = self
             .session
             .as_ref()
@@ -181,7 +181,7 @@ impl Follower {
                 self.mark.get_or_insert((position, at));
             }
         }
-        cx.has_news |= was_stale != self.is_stale(cx);
+        cx.has_news |= before != (self.is_stale(cx), self.has_been_current());
     }
 
     fn may_connect(&mut self, cx: &mut Context, upstream: &Upstream) -> bool {

@@ -129,6 +129,11 @@ impl Member {
                 leases.filter_map(|(_, lease)| lease.end()).max(),
             );
         }
+        for scope in &mut self.scopes {
+            let is_opening = view.posture(scope.index) == Posture::Moving(cx.own());
+            cx.has_news |=
+                std::mem::replace(&mut scope.intent.is_opening, is_opening) != is_opening;
+        }
         cx.actions.push_back(Action::Publish(view.clone()));
         self.view = Some(view);
     }

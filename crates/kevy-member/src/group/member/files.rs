@@ -61,9 +61,10 @@ impl Member {
             saved: cx.storage.saved().to_vec(),
         };
         // A file that arrived with another member's directory stays valid for that member until this one has something to store.
-        let has_ballots = state.ballots.iter().any(|ballot| !ballot.is_lost());
+        let may_replace =
+            self.directory_of.is_none() || state.ballots.iter().any(|ballot| !ballot.is_lost());
         // One version is written at a time, so that none can carry an older ballot than the one before it.
-        if has_ballots && self.files.writing.is_none() && self.files.wanted.as_ref() != Some(&state)
+        if may_replace && self.files.writing.is_none() && self.files.wanted.as_ref() != Some(&state)
         {
             self.files
                 .state_file
