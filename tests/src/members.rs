@@ -1,5 +1,6 @@
 //! Members of a cluster that elects its primary, or shares out who writes what, as real processes, and writers that go wherever it is.
 
+mod disks;
 mod writers;
 
 pub use writers::{Writers, assert_kept};
@@ -273,45 +274,6 @@ impl Members {
                 .filter(|status| status == "up")
         });
         assert!(follows.is_some(), "member {index} follows nobody");
-    }
-
-    /// Takes all files from a member that is down.
-    pub fn wipe(&mut self, index: usize) {
-        assert!(self.all[index].process.is_none(), "it is running");
-        self.all[index].directory = TempDir::new().expect("a temporary directory");
-    }
-
-    /// Gives two members that are down each other's directory.
-    pub fn swap_directories(&mut self, indexes: [usize; 2]) {
-        let [one, other] = self.all.get_disjoint_mut(indexes).expect("two members");
-        assert!(
-            one.process.is_none() && other.process.is_none(),
-            "one is running"
-        );
-        std::mem::swap(&mut one.directory, &mut other.directory);
-    }
-
-    /// Copies the files of a member, as a snapshot of its machine does.
-    pub fn take_image(&self, index: usize) -> TempDir {
-        let image = TempDir::new().expect("a temporary directory");
-        self.signal(index, Signal::STOP);
-        for file in fs::read_dir(self.directory(index))
-            .expect("a directory")
-            .flatten()
-        {
-            // The kernel may still complete the renaming of a temporary file.
-            if let Err(error) = fs::copy(file.path(), image.path().join(file.file_name())) {
-                assert!(!file.path().exists(), "{error}");
-            }
-        }
-        self.signal(index, Signal::CONT);
-        image
-    }
-
-    /// Replaces the directory of a member that is down.
-    pub fn restore_image(&mut self, index: usize, image: TempDir) {
-        assert!(self.all[index].process.is_none(), "it is running");
-        self.all[index].directory = image;
     }
 
     /// The process id of a member.

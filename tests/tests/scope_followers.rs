@@ -94,6 +94,7 @@ fn members_follow_several_writers_whatever_their_shard_counts() {
 fn a_scope_has_its_prefix_in_every_database() {
     let mut members = start("forward = true", "");
     members.kill(C);
+    members.wipe(C);
     let mut client = members.connect(B);
     let fields: Vec<String> = (0..20_000).map(|field| format!("{field} value")).collect();
     for database in [2, 5, 9] {
@@ -143,40 +144,36 @@ fn the_setting_follow_chooses_what_a_member_reads() {
 }
 
 #[test]
-fn a_fallback_that_missed_acknowledged_writes_does_not_take_over() {
+fn a_fallback_that_missed_acknowledged_writes_takes_over_only_with_them() {
     let mut members = start("", ONE_FOLLOWER);
     members.kill(B);
     members.write(A, "SET bill:missed 1");
     members.kill(A);
     members.start_again(B);
-    await_vacancy(&members, B, "bill:");
-    let refused = members.connect(B).run("SCOPE TAKEOVER bill:");
+    members.write(B, "SET bill:after 1");
+    assert_eq!(members.connect(B).run("GET bill:missed"), Reply::bulk("1"));
+    let refused = members.connect(C).run("SCOPE TAKEOVER bill:");
     assert!(
-        refused.error().contains("'c' has a more recent copy"),
-        "{refused:?}"
-    );
-    // An operator may choose the reader, which has them.
-    members.write(C, "SCOPE TAKEOVER bill:");
-    members.write(C, "SET bill:after 1");
-    assert_eq!(
-        members.connect(B).run("SET bill:1 v"),
-        writer_is(&members, C)
-    );
-    await_value(&members, B, "bill:missed", "1");
-    let refused = members.connect(B).run("SCOPE TAKEOVER bill:");
-    assert!(
-        refused.error().contains("'c' is up and has all keys"),
+        refused.error().contains("'b' is up and has all keys"),
         "{refused:?}"
     );
 }
 
 #[test]
 fn a_writer_without_its_disk_cannot_be_made_to_erase_the_last_copy() {
-    let mut members = Members::start_with_scopes(3, 2, ("auth:=b, own:=a", ""), ONE_FOLLOWER);
+    let mut members = Members::start_with_scopes(3, 2, ("auth:=b, own:=a", ""), "");
     members.write(B, "SET auth:1 v");
+    await_value(&members, C, "auth:1", "v");
+    members.kill(C);
+    members.write(B, "SET auth:2 v");
+    // The in-sync set of the next term lacks the reader.
+    members.kill(B);
+    members.start_again(B);
+    members.write(B, "SET auth:3 v");
     members.kill(B);
     members.wipe(B);
     members.start_again(B);
+    members.start_again(C);
     await_vacancy(&members, B, "auth:");
     let refused = members.connect(B).run("SCOPE TAKEOVER auth:");
     assert!(
@@ -211,7 +208,9 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     let filled = a.ask(&["EVAL", fill, "2", "bill:large-same", "bill:large-changed"]);
     assert_eq!(filled, Reply::Null);
     assert_eq!(a.run("WAIT 2 0"), Reply::Integer(2));
+    // The fallback would fetch the writes from the reader. The lease outlasts both.
     members.kill(B);
+    members.kill(C);
     members.write(A, "MSET bill:changed tail bill:new tail");
     assert_eq!(a.run("COPY bill:same bill:same DB 3"), Reply::Integer(1));
     assert_eq!(
@@ -220,16 +219,8 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     );
     members.kill(A);
     members.start_again(B);
-    // If the writer has noticed that its fallback was gone, that one needs an operator.
-    let mut b = members.connect(B);
-    let written = process::poll(|| {
-        let reply = b.run("SET bill:meanwhile 1");
-        if matches!(&reply, Reply::Error(text) if text.contains("lacks keys")) {
-            b.run("SCOPE TAKEOVER bill:");
-        }
-        (reply == Reply::ok()).then_some(())
-    });
-    assert!(written.is_some(), "{}", members.words(B));
+    members.start_again(C);
+    members.write(B, "SET bill:meanwhile 1");
     members.start_again(A);
     members.write(A, "SET bill:back 1");
     let values = members
@@ -268,7 +259,7 @@ fn a_returning_writer_saves_the_writes_that_were_not_replicated() {
     assert!(
         members
             .words(A)
-            .contains("4 keys of scope 'bill:' differed"),
+            .contains("4 keys of scope 'bill:' had writes"),
         "{}",
         members.words(A)
     );
@@ -462,7 +453,7 @@ fn a_large_value_is_renamed_in_pieces_that_fit_the_backlog() {
 }
 
 #[test]
-fn a_full_sync_of_many_large_values_stays_within_flow_control() {
+fn syncs_of_many_large_values_stay_within_flow_control() {
     // 16 MB are four windows. Each value ends with two frames, of which the first may fill the window.
     let mut members = start("", "");
     let mut a = members.connect(A);
@@ -471,12 +462,16 @@ fn a_full_sync_of_many_large_values_stays_within_flow_control() {
     for number in 0..80 {
         a.ask(&["EVAL", fill, "1", &format!("bill:{number}")]);
     }
-    members.start_again(C);
-    members.await_copy(C, "bill:", "complete");
-    await_value(&members, C, "bill:first", "1");
     let digest = a.run("DEBUG DIGEST");
-    members.await_reply(C, "DEBUG DIGEST", |reply| *reply == digest);
-    assert!(!members.words(C).contains("flow control"));
+    for kind in ["partial resync", "full sync"] {
+        members.start_again(C);
+        members.await_reply(C, "HLEN bill:79", |reply| *reply == Reply::Integer(1000));
+        assert_eq!(members.connect(C).run("DEBUG DIGEST"), digest);
+        let log = members.words(C);
+        assert!(log.contains(kind) && !log.contains("flow control"), "{log}");
+        members.kill(C);
+        members.wipe(C);
+    }
 }
 
 #[test]

@@ -163,7 +163,7 @@ fn restart_all(members: &mut Members) {
         members.await_exit(index);
         assert_eq!(
             format_line(members, index),
-            "kevy scopes 2",
+            "kevy scopes 3",
             "member {index}"
         );
     }

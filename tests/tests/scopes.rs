@@ -307,7 +307,7 @@ fn a_scope_moves_with_all_its_keys_under_load() {
     watcher.run("MULTI");
     watcher.run("PING");
     assert_eq!(watcher.run("EXEC"), Reply::Null);
-    let holds = |members: &Members| {
+    let holds = |members: &Members, term: u64| {
         let mut c = members.connect(C);
         assert_eq!(state(&mut c, &names), before);
         for (key, counted) in counted {
@@ -315,18 +315,20 @@ fn a_scope_moves_with_all_its_keys_under_load() {
         }
         let list = c.run("SCOPE LIST").at("bill:").text();
         assert!(
-            list.starts_with("owner=c state=open term=1 writer=a fallback=b warning="),
+            list.starts_with(&format!(
+                "owner=c state=open term={term} writer=a fallback=b warning="
+            )),
             "{list}"
         );
     };
-    holds(&members);
+    holds(&members, 1);
     // Both of them remember it.
     for index in [A, C] {
         members.kill(index);
         members.start_again(index);
     }
     members.await_reply(C, "SET bill:after 1", |reply| *reply == Reply::ok());
-    holds(&members);
+    holds(&members, 2);
     assert_eq!(
         members.connect(A).run("SET bill:0 v").error(),
         writer_is(&members, C)

@@ -188,3 +188,14 @@ fn status_warns_of_a_fallback_without_room_but_not_of_a_reader() {
     members.write(B, "CONFIG SET maxmemory 20mb");
     await_status(members.port(A), &[], 0, &["No problems."]);
 }
+
+#[test]
+fn a_writer_without_its_disk_fetches_the_scope_from_a_reader_that_is_in_sync() {
+    let mut members = Members::start_with_scopes(3, 2, ("auth:=b, own:=a", ""), ONE_FOLLOWER);
+    members.write(B, "SET auth:1 v");
+    members.kill(B);
+    members.wipe(B);
+    members.start_again(B);
+    members.write(B, "SET auth:2 v");
+    assert_eq!(members.connect(B).run("GET auth:1"), Reply::bulk("v"));
+}

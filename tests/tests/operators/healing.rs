@@ -131,7 +131,7 @@ fn a_repaired_writer_gets_its_scope_from_the_fallback() {
 }
 
 #[test]
-fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
+fn a_scope_with_only_repaired_copies_waits_for_all_members() {
     let mut members = Members::start_with_scopes(3, 1, ("bill:=a|b", ""), "");
     write_keys(&members, 0);
     members.await_copy(1, "bill:", "standby");
@@ -145,16 +145,16 @@ fn a_scope_with_only_repaired_copies_waits_for_the_operator() {
         damage(&members, index, ".log");
         run_on(&members, index, &["check", "--repair"]);
     }
-    let members = members.start_all();
+    (0..2).for_each(|index| members.start_again(index));
+    assert_eq!(await_field(&members, 0, "scopes_down"), "c");
     await_status(
         members.port(0),
         &[],
         1,
         &["vacant", "scope 'bill:' has no writer"],
     );
-    members.write(1, "SCOPE TAKEOVER bill:");
-    members.write(1, "SCOPE TAKEOVER *");
-    members.write(1, "SET other v");
+    members.start_again(2);
+    members.writer_of("other");
     members.write(0, "SET bill:last v");
     (0..3).for_each(|index| await_keys(&members, index));
 }
