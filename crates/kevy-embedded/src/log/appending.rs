@@ -38,14 +38,14 @@ impl Log {
             // Readers of the stream are promised an entry for each call, which the lanes would merge.
             let (entry, mut state) = (held.entry(), self.lock());
             append_entry(&mut state.journal, now, scopes, entry.len(), |out| {
-                out.extend_from_slice(&entry)
+                out.extend_from_slice(&entry);
             });
             writer.append_logged(entry, state.journal.end());
             state
         } else if bytes >= LONG_BYTES {
             let mut state = self.lock();
             append_entry(&mut state.journal, now, scopes, held.entry_bytes(), |out| {
-                held.push_entry(out)
+                held.push_entry(out);
             });
             state
         } else {
@@ -120,7 +120,7 @@ impl Log {
                 "nothing pins an epoch"
             );
             append_entry(journal, now, scopes, closed.entry_bytes(), |out| {
-                closed.push_entry(out)
+                closed.push_entry(out);
             });
             closed.clear();
         }
@@ -181,7 +181,7 @@ fn append_entry(
 fn append_noted(journal: &mut Journal, now: Now, note: &Note, entry: &[u8]) {
     journal.append_note(now.monotonic, time_of_frame(now), note);
     append_counted(journal, now, entry.len(), |out| {
-        out.extend_from_slice(entry)
+        out.extend_from_slice(entry);
     });
 }
 

@@ -62,7 +62,7 @@ impl Failing {
 
 impl Drop for Failing {
     fn drop(&mut self) {
-        self.core.log.as_ref().unwrap().stop(false);
+        self.core.log.as_ref().unwrap().stop();
         if let Some(worker) = self.worker.take() {
             worker.join().unwrap();
         }

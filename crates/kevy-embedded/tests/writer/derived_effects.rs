@@ -98,7 +98,10 @@ fn such_a_client_gets_a_snapshot_in_place_of_earlier_requests() {
         match client.next_event().unwrap().unwrap() {
             ReplicaEvent::Frame(frame) => assert_eq!(frame.offset, 1),
             ReplicaEvent::SnapshotBegin { offset } => break assert_eq!(offset, 2),
-            event => assert!(matches!(event, ReplicaEvent::Ping { .. })),
+            ReplicaEvent::Ping { .. } => {}
+            event @ (ReplicaEvent::SnapshotChunk(_) | ReplicaEvent::SnapshotEnd { .. }) => {
+                panic!("{event:?}")
+            }
         }
     }
 }

@@ -177,7 +177,8 @@ impl Scope {
             .and_then(|status| status.wishes.priority)
         {
             None => {
-                cx.has_news |= std::mem::replace(&mut self.stood_in, domain.term()) != domain.term()
+                cx.has_news |=
+                    std::mem::replace(&mut self.stood_in, domain.term()) != domain.term();
             }
             Some(priority)
                 if self.is_standing_in(cx) && Some(priority) < domain.local().wishes.priority =>

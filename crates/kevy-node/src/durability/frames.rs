@@ -127,7 +127,7 @@ impl Log {
         self.unsettled.logged >= epoch || !stores.lanes().has_commits()
     }
 
-    fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, changed: Changed) {
+    fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
@@ -136,7 +136,7 @@ impl Log {
         };
         if let Some(feeds) = stores.feeds().filter(|_| !closed.is_empty()) {
             let mut entry = Bytes::new();
-            let (written, wakes) = feeds.log(changed, |note| {
+            let (written, wakes) = feeds.log(scopes, |note| {
                 self.append_note(env, note);
                 entry = self.append_closed(env, &mut closed, &mut changes);
                 (entry.clone(), self.backlog_offset())

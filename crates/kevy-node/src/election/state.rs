@@ -87,7 +87,7 @@ impl ElectionState {
             }
             (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(caller, NOT_PRIMARY),
             (RoleWish::Abort, elector) => {
-                if elector.is_some_and(|elector| elector.abort_handover()) {
+                if elector.is_some_and(Elector::abort_handover) {
                     cx.replication.reply(caller, Ok(()));
                 } else {
                     cx.replication.abort_failover(caller);

@@ -10,7 +10,7 @@ impl Shard {
     fn take_control(&mut self, from: ShardId, control: &Control) {
         match control.0 {
             ControlMessage::AwaitFollowers(id, wait) => {
-                self.await_replicas((from, id), &wait.question(), wait.scopes, wait.until)
+                self.await_replicas((from, id), &wait.question(), wait.scopes, wait.until);
             }
             ControlMessage::Ask(id, request) => {
                 let answer = match request {

@@ -213,7 +213,7 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
             disown_foreign_copy(cx, scope);
         }
         Event::Trusted(_) | Event::Voted(..) | Event::Refused(..) | Event::Won(_) => {
-            tracing::debug!("Scope '{prefix}': {event:?}")
+            tracing::debug!("Scope '{prefix}': {event:?}");
         }
         Event::Stood(term)
             if cx
@@ -228,7 +228,7 @@ fn take_event(cx: &mut Context, scope: ScopeIndex, event: Event) {
             }));
         }
         Event::Stood(term) => {
-            tracing::info!("Standing for scope '{prefix}' in term {}", shown(term))
+            tracing::info!("Standing for scope '{prefix}' in term {}", shown(term));
         }
         Event::Lost(term, _) => tracing::info!(
             "Lost the election for scope '{prefix}' in term {}",

@@ -195,7 +195,7 @@ impl Member {
             match set.and_then(|set| returned_writer(cx, scope, set)) {
                 // A move that cannot begin is tried again in the next turn.
                 Some((to, true)) if self.handback_from <= cx.now => {
-                    _ = self.start_move(cx.row(scope).prefix.clone().as_bytes(), &cx.own(), &to)
+                    _ = self.start_move(cx.row(scope).prefix.clone().as_bytes(), &cx.own(), &to);
                 }
                 Some((_, false)) if self.suggested[index] != cx.domain(scope).term() => {
                     self.suggested[index] = cx.domain(scope).term();

@@ -266,15 +266,6 @@ impl Member {
     /// The fields of `INFO replication`.
     pub fn info(&self, now: Instant) -> Vec<(&'static str, String)> {
         let (cx, peers) = (&self.cx, self.cx.peers());
-        let followers = self.scopes.iter().flat_map(|scope| {
-            let followers = scope
-                .source()
-                .into_iter()
-                .flat_map(|source| source.followers(cx));
-            followers.map(|(index, state)| {
-                format!("{}={}@{state}", cx.prefix(scope.index), peers.id(index))
-            })
-        });
         let saved = || self.scopes.iter().flat_map(|scope| scope.follower.saved());
         let lags = self
             .scopes
@@ -321,7 +312,7 @@ impl Member {
                 ),
             ),
             ("scopes_directory_of", joined(self.directory_of)),
-            ("scope_followers", followers.collect::<Vec<_>>().join(",")),
+            ("scope_followers", self.followers()),
             ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (
                 "scope_unreplicated_keys",
@@ -336,6 +327,20 @@ impl Member {
         fields.extend(self.info_of_moves());
         fields.extend(cx.identity.info(now));
         fields
+    }
+
+    fn followers(&self) -> String {
+        let (cx, peers) = (&self.cx, self.cx.peers());
+        let followers = self.scopes.iter().flat_map(|scope| {
+            let followers = scope
+                .source()
+                .into_iter()
+                .flat_map(|source| source.followers(cx));
+            followers.map(|(index, state)| {
+                format!("{}={}@{state}", cx.prefix(scope.index), peers.id(index))
+            })
+        });
+        followers.collect::<Vec<_>>().join(",")
     }
 
     /// What keeps scopes closed after an edit of the table, or in a new group.

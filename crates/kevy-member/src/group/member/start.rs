@@ -222,7 +222,7 @@ impl Member {
             .for_each(|file| cx.storage.note_file(file));
         if owner == cx.own() {
             self.scopes.iter_mut().for_each(|scope| {
-                scope.intent.wants_back = state.wanted_back.contains(cx.stem(scope.index))
+                scope.intent.wants_back = state.wanted_back.contains(cx.stem(scope.index));
             });
             return state.ballots;
         }

@@ -399,7 +399,7 @@ impl Follower {
         let (id, prefix) = (cx.peers().id(index), cx.prefix(scope));
         match end {
             End::Lost(reason) => {
-                tracing::info!("{id} stopped following scope '{prefix}': {reason}")
+                tracing::info!("{id} stopped following scope '{prefix}': {reason}");
             }
             End::Refused(reason) => {
                 tracing::warn!("{id} cannot follow scope '{prefix}': {reason}");

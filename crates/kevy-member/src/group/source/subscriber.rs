@@ -140,7 +140,7 @@ impl Subscriber {
                 (Frame::Ack(applied, durable), Phase::Streaming)
                     if applied.max(durable) <= self.sent =>
                 {
-                    self.ack = Some((applied, durable))
+                    self.ack = Some((applied, durable));
                 }
                 // The follower installs a spool, which may take longer than a move waits without news.
                 (Frame::Sync, Phase::Streaming) => self.steps += 1,
