@@ -1,7 +1,7 @@
 //! What an election needs to know.
 
-use kevy_proto::election::Ballot;
 use crate::{Membership, Timing, TimingFault};
+use kevy_proto::election::Ballot;
 
 /// What an election needs to know.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

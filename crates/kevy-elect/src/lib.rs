@@ -21,9 +21,9 @@ mod membership;
 mod reconfiguration;
 mod timing;
 
+pub use compat::{Catching, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role};
 pub use config::{Config, Memory, Mutation};
 pub use effect::{Effect, Missing, Report};
-pub use compat::{Catching, Election, Handing, HandoverRefused, Leader, MAX_QUEUED_EFFECTS, Role};
 pub use membership::{MAX_MEMBERS, Member, Membership, MembershipFault, MembershipWarning};
 pub use reconfiguration::{Change, Reconfiguration};
 pub use timing::{MAX_CLOCK_DRIFT_PPM, Timing, TimingFault};

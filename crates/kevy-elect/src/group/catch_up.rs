@@ -6,6 +6,10 @@
 //! * without scopes, each of a majority of the members.
 //!
 //! Only trusted copies count for that.
+//!
+//! A member that returns with an old image of its disk looks like one that was down, so it is trusted. That is harmless if the winner
+//! hears any member that has what the image lacks. Otherwise those writes are lost; and if a majority of restored members and of
+//! members that never heard of a later term elects by itself, that term can have two winners until they meet.
 
 use super::domain::Role;
 use super::{Domain, Duty, Event, Peers};
@@ -31,6 +35,8 @@ pub(super) struct CatchingUp {
 #[derive(Clone, Debug, PartialEq, Hash)]
 enum Step {
     Waiting,
+    /// The winner could write, but this member may have a better copy.
+    Awaiting(usize),
     Fetching(Fetch),
     Ready,
 }
@@ -86,7 +92,7 @@ impl CatchingUp {
 
     pub(super) fn duty(&self) -> Duty<'_> {
         match &self.step {
-            Step::Waiting => Duty::Wait,
+            Step::Waiting | Step::Awaiting(_) => Duty::Wait,
             Step::Fetching(fetch) => Duty::Fetch(fetch),
             Step::Ready => Duty::Ready,
         }
@@ -151,12 +157,14 @@ impl Domain {
         match state.step {
             _ if peers.now < state.progress_at + peers.timing().catch_up => {}
             Step::Ready => {}
-            Step::Fetching(Fetch { from, .. }) if state.skipped.insert(from) => {
+            Step::Fetching(Fetch { from, .. }) | Step::Awaiting(from)
+                if state.skipped.insert(from) =>
+            {
                 state.progress_at = peers.now;
                 self.report(Event::Skipped(term, peers.id(from)));
             }
             // Nobody has discarded anything, so another winner may do better.
-            Step::Fetching(_) | Step::Waiting => {
+            Step::Fetching(_) | Step::Awaiting(_) | Step::Waiting => {
                 self.report(Event::GaveUp(term));
                 self.resign();
                 self.backoff_until = peers.now + peers.timing().election_timeout;
@@ -165,7 +173,7 @@ impl Domain {
     }
 
     fn next_step(&self, peers: &Peers, state: &CatchingUp) -> Step {
-        let regions = self.regions();
+        let (regions, mut awaited) = (self.regions(), None);
         let mut is_waiting = !self.lease.is_valid(peers.now)
             || self.local.copies.values().any(|copy| copy.is_installing);
         for stem in regions
@@ -193,9 +201,11 @@ impl Domain {
                     });
                 }
                 Ok(None) => {
-                    is_waiting |= peers
-                        .others()
-                        .any(|index| self.is_worth_awaiting(peers, state, stem, index))
+                    awaited = awaited.or_else(|| {
+                        peers
+                            .others()
+                            .find(|index| self.is_worth_awaiting(peers, state, stem, *index))
+                    });
                 }
                 Err(_) => is_waiting = true,
             }
@@ -203,7 +213,7 @@ impl Domain {
         if is_waiting {
             Step::Waiting
         } else {
-            Step::Ready
+            awaited.map_or(Step::Ready, Step::Awaiting)
         }
     }
 
@@ -222,22 +232,19 @@ impl Domain {
             return false;
         }
         let heard = self.heard[index].as_ref();
-        let position = heard.filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status)).and_then(|heard| heard.status.copies.get(stem).position);
-        let (waited, timing) = (
-            peers.now.saturating_since(state.progress_at),
-            peers.timing(),
-        );
+        let position = heard
+            .filter(|heard| heard.is_same_shape && is_usable(peers, &heard.status))
+            .and_then(|heard| heard.status.copies.get(stem).position);
         if position > self.local.copies.get(stem).position {
-            return state.step != Step::Waiting || waited < timing.catch_up;
+            return true;
         }
         // Its last heartbeat may be out of date. A successor is known to have everything.
         let may_be_ahead = heard.is_none_or(|heard| {
-            let is_follower = heard.status.role != RoleName::Recovering
-                && position.is_some();
+            let is_follower = heard.status.role != RoleName::Recovering && position.is_some();
             is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)
         });
         may_be_ahead
-            && peers.now < state.since + timing.down_after
+            && peers.now < state.since + peers.timing().down_after
             && self
                 .successor()
                 .is_none_or(|successor| successor.id != peers.own_id())
@@ -263,7 +270,11 @@ impl Domain {
                 copy: *status.copies.get(stem),
                 is_trusted: status.ballot.is_trusted,
             };
-            (counts && !is_ignored && is_usable(peers, status) && status.role != RoleName::Recovering).then_some(report)
+            (counts
+                && !is_ignored
+                && is_usable(peers, status)
+                && status.role != RoleName::Recovering)
+                .then_some(report)
         });
         let own = Report {
             index: peers.own(),

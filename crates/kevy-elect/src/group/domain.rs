@@ -178,7 +178,8 @@ impl Domain {
             backoff_until: peers.now,
             goal: None,
             caught_up_at: None,
-            refused_in: 0, announced: None,
+            refused_in: 0,
+            announced: None,
             events: VecDeque::new(),
         }
     }
@@ -312,7 +313,7 @@ impl Domain {
         self.recover(peers);
         self.reach_goal();
         self.vote(peers);
-self.stand_if_due(peers);
+        self.stand_if_due(peers);
         self.count_votes(peers, random);
         self.renew_lease(peers);
         self.catch_up(peers);

@@ -239,6 +239,14 @@ impl Domain {
         }
     }
 
+    /// The host has shown by other means that the positions which it reports cover every write that this member has acknowledged.
+    pub fn trust(&mut self) {
+        if matches!(self.role, Role::Follower { .. }) && !self.ballot.is_trusted {
+            // It may have voted in this term, on another disk.
+            (self.ballot.is_trusted, self.ballot.vote) = (true, Vote::Unknown);
+        }
+    }
+
     /// A member without a ballot takes the newest term of enough others to intersect every majority that it was part of.
     pub(super) fn recover(&mut self, peers: &Peers) {
         if !matches!(self.role, Role::Recovering) {

@@ -193,7 +193,10 @@ impl Group {
 
     /// The same, in a round that began no earlier than `since`.
     pub fn probe(&mut self, since: Instant, now: Instant) {
-        let (rounds, interval) = (self.peers.heartbeats.rounds(), self.peers.timing().heartbeat);
+        let (rounds, interval) = (
+            self.peers.heartbeats.rounds(),
+            self.peers.timing().heartbeat,
+        );
         if rounds.sent_at(rounds.last()) < Some(since) {
             self.peers.heartbeats.begin_round(interval, now);
         }

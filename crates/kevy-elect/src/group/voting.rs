@@ -48,8 +48,11 @@ impl Domain {
             return;
         }
         let candidates = peers.others().filter_map(|index| {
-            let status = self.status_of(peers, index).filter(|status| status.role == RoleName::Candidate)?;
-            (status.ballot.term == self.term()).then(|| (status.copies.outer().position, peers.id(index)))
+            let status = self
+                .status_of(peers, index)
+                .filter(|status| status.role == RoleName::Candidate)?;
+            (status.ballot.term == self.term())
+                .then(|| (status.copies.outer().position, peers.id(index)))
         });
         let Some((position, id)) = candidates.max() else {
             return;
@@ -63,14 +66,17 @@ impl Domain {
             self.report(Event::Voted(self.term(), id));
             // The candidate gets its time before this member competes with it.
             self.backoff_until = peers.now + peers.timing().election_timeout;
-        } else if is_behind && core::mem::replace(&mut self.refused_in, self.ballot.term) != self.term() {
+        } else if is_behind
+            && core::mem::replace(&mut self.refused_in, self.ballot.term) != self.term()
+        {
             self.report(Event::Refused(self.term(), id));
         }
     }
 
     pub(super) fn may_stand(&self, peers: &Peers) -> bool {
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
-counts && !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
+        counts
+            && !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
     }
 
     /// The member that the last writer has named, until the election for the following term is over.
@@ -195,12 +201,15 @@ counts && !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role
         };
         let (term, own) = (self.term(), Vote::For(peers.own_id()));
         let vote_of = |index: usize| {
-            let ballot = &self.status_of(peers, index).filter(|status| is_usable(peers, status))?.ballot;
+            let ballot = &self
+                .status_of(peers, index)
+                .filter(|status| is_usable(peers, status))?
+                .ballot;
             (ballot.term == term || peers.is_mutant(Mutation::CountOldVotes)).then_some(ballot.vote)
         };
         let supporters = peers.others().filter(|index| vote_of(*index) == Some(own));
         if until <= peers.now || self.resignation.term >= term {
-let votes = supporters.count() + 1;
+            let votes = supporters.count() + 1;
             // A random backoff keeps two candidates from splitting the vote again.
             let backoff = random % (peers.timing().election_timeout.as_nanos() as u64).max(1);
             (self.role, self.backoff_until) =
@@ -216,5 +225,7 @@ let votes = supporters.count() + 1;
 
 /// The best copy stands first and lacks nothing, so these mutants also let the worst one win.
 fn prefers_stale(peers: &Peers) -> bool {
-    !peers.has_in_sync_sets() && (peers.is_mutant(Mutation::VoteForBehind) || peers.is_mutant(Mutation::OpenBeforeCatchUp))
+    !peers.has_in_sync_sets()
+        && (peers.is_mutant(Mutation::VoteForBehind)
+            || peers.is_mutant(Mutation::OpenBeforeCatchUp))
 }

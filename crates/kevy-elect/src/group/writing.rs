@@ -134,7 +134,12 @@ impl Domain {
             ballot.term == self.term()
                 && ballot.in_sync.only().and_then(Option::as_ref) == Some(set)
         };
-        let others = peers.others().filter(|index| {
+        // The sender of an older status may have lost its disk since, and recovered from members that lack the set.
+        let is_recent = |index: &usize| {
+            self.heard_after(*index)
+                .is_some_and(|at| peers.now < at + peers.timing().lease)
+        };
+        let others = peers.others().filter(is_recent).filter(|index| {
             self.status_of(peers, *index)
                 .is_some_and(|status| has_stored(&status.ballot))
         });

@@ -1,7 +1,7 @@
-//! The election in scripted scenarios, in random networks, and in a model checker.
+//! The group's machine in a model checker and with edited tables, and the machine of earlier releases in scripted conversations.
 
 mod cluster;
 mod conversations;
 mod model;
-mod network;
 mod reconfiguration;
+mod tables;

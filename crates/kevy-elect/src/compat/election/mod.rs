@@ -42,7 +42,6 @@ use members::Resync;
 /// How many effects may wait for an owner that does not drain them. Beyond it messages are ignored as if they had been lost.
 pub const MAX_QUEUED_EFFECTS: usize = 256;
 
-
 /// One member's election.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Election {

@@ -1,358 +1,189 @@
-//! All states that can be reached.
+//! All states that can be reached, breadth first.
 
-use crate::cluster::{Cluster, Options, id};
-use kevy_elect::Role;
-use kevy_proto::election::{Envelope, Message, Standing};
-use std::collections::{BTreeSet, HashSet, VecDeque};
-use std::fmt::Write;
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::rc::Rc;
-use std::time::Duration;
+use super::site::{Input, fingerprint};
+use super::world::{Violation, World, pairs};
+use crate::cluster::{id, index_of};
+use kevy_elect::group::Domain;
+use kevy_proto::domain::RoleName;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
-/// A unit of the members' clocks.
-pub(crate) const TICK: Duration = Duration::from_secs(1);
+/// No scene has as many states.
+const MAX_STATES: usize = 400_000;
+/// One in so many states is also healed, and must then recover within so many ticks.
+const HEAL_ONE_IN: usize = 499;
+const RECOVERY_TICKS: u32 = 16;
 
 /// What may still happen.
-#[derive(Clone, Debug, Hash)]
-pub(crate) struct Bounds {
-    /// How far each clock may go, in ticks from the scene's beginning.
-    pub(crate) ticks: u64,
-    /// How far apart: 0 if all tick at once.
-    pub(crate) apart: u64,
-    /// Whether disks take their time.
-    pub(crate) slow_disks: bool,
-    /// How many messages may still arrive.
-    pub(crate) arrivals: usize,
-    /// How many may be under way.
-    pub(crate) under_way: usize,
-    /// How many may be doubled.
-    pub(crate) doubles: usize,
-    /// How many crashes, each of any member.
-    pub(crate) crashes: usize,
-    /// Of whom, and to whom, nothing arrives but what is under way already. If it crashes it stays down.
-    pub(crate) cut_off: Option<usize>,
-    /// What never arrives.
-    pub(crate) lost: Lost,
-    /// Beyond this epoch nobody is followed any further.
-    pub(crate) epochs: u64,
+#[derive(Clone, Copy, Debug, Hash)]
+pub(super) struct Bounds {
+    /// How far each clock may go.
+    pub(super) ticks: u8,
+    /// Whether clocks may be a tick apart.
+    pub(super) has_skew: bool,
+    /// How many heartbeats may arrive. All others are lost.
+    pub(super) arrivals: u8,
+    /// How many may be delayed, and so reordered and repeated.
+    pub(super) delays: u8,
+    pub(super) restarts: u8,
+    pub(super) writes: u8,
+    /// How many changes of the in-sync set.
+    pub(super) proposals: u8,
+    pub(super) handovers: u8,
 }
 
-/// What never arrives, to keep a scene to its subject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Lost {
-    /// Nothing that might not.
-    Nothing,
-    /// Heartbeats of those who have not won.
-    Heartbeats,
-    /// Heartbeats that neither claim, nor promise, nor offer anything.
-    IdleHeartbeats,
-    /// Everything but offers.
-    AllButOffers,
-}
-
-impl Lost {
-    fn takes(self, message: &Message) -> bool {
-        match (self, message) {
-            (Self::AllButOffers, message) => !matches!(message, Message::Offer(_)),
-            (Self::Heartbeats, Message::Heartbeat(heartbeat)) => {
-                !matches!(heartbeat.standing, Standing::Elected | Standing::Primary)
-            }
-            (Self::IdleHeartbeats, Message::Heartbeat(heartbeat)) => {
-                let leads = matches!(heartbeat.standing, Standing::Elected | Standing::Primary);
-                let promises = heartbeat.echo.is_some_and(|echo| echo.promise.is_some());
-                !leads && !promises && !heartbeat.free
-            }
-            (Self::Nothing | Self::Heartbeats | Self::IdleHeartbeats, _) => false,
-        }
-    }
-}
-
-/// Everything at one moment.
-#[derive(Clone)]
-pub(crate) struct State {
-    pub(crate) cluster: Cluster,
-    pub(crate) options: Rc<Options>,
-    pub(crate) bounds: Bounds,
-    /// Under way, in a fixed order.
-    pub(crate) network: Vec<Envelope>,
-    pub(crate) elapsed: Vec<u64>,
-    past: Option<Rc<Past>>,
-}
-
-struct Past {
-    step: Step,
-    before: Option<Rc<Past>>,
-}
-
-/// What can happen next.
-#[derive(Clone, Debug)]
-enum Step {
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
     Tick(usize),
     TickAll,
-    Persist(usize),
-    Arrive(usize, bool),
-    Crash(usize),
+    Store(usize),
     Restart(usize),
-    Fetch(usize),
+    Write(usize),
+    Arrive(usize),
+    Hear(usize, usize),
+    Delay(usize, usize),
+    Sync(usize, usize),
+    Toggle(usize, usize),
+    HandOver(usize, usize),
 }
 
-/// What was found.
 #[derive(Default)]
-pub(crate) struct Found {
-    pub(crate) states: usize,
-    pub(crate) steps: usize,
-    pub(crate) depth: usize,
-    pub(crate) exhausted: bool,
-    pub(crate) violation: Option<&'static str>,
-    /// The highest epoch that was won, and how many different members were primary.
-    pub(crate) newest: u64,
-    pub(crate) primaries: BTreeSet<usize>,
-    story: String,
+pub(super) struct Found {
+    pub(super) states: usize,
+    pub(super) violation: Option<Violation>,
+    /// The steps that led to it.
+    pub(super) story: Vec<Step>,
+    /// The members that could acknowledge writes in some state.
+    pub(super) writers: BTreeSet<usize>,
 }
 
-impl Found {
-    pub(crate) fn story(&self) -> &str {
-        &self.story
-    }
-}
-
-/// Looks at every state that can be reached, until one breaks an invariant.
-pub(crate) fn explore(first: &State, most: usize) -> Found {
-    let mut found = Found::default();
-    let mut seen = HashSet::from([first.fingerprint()]);
-    let mut waiting = VecDeque::from([(first.clone(), 0_usize)]);
-    while let Some((state, depth)) = waiting.pop_front() {
-        found.depth = depth;
-        for step in state.steps() {
-            for next in state.after(&step) {
-                found.steps += 1;
-                if let Some(violation) = next.cluster.violation {
-                    found.violation = Some(violation);
-                    found.story = next.story();
-                    found.states = seen.len();
-                    return found;
-                }
-                if seen.insert(next.fingerprint()) {
-                    found.note(&next);
-                    waiting.push_back((next, depth + 1));
-                }
+/// Looks at every state that can be reached over `links`, until one breaks an invariant.
+pub(super) fn explore(world: World, bounds: Bounds, links: &str, heals: bool) -> Found {
+    let (mut found, links) = (Found::default(), pairs(links));
+    // A state is looked at again only if more heartbeats may still arrive than the last time.
+    let mut seen = HashMap::new();
+    let mut trail: Vec<(Option<usize>, Step)> = Vec::new();
+    let mut waiting = VecDeque::from([(world, bounds, None)]);
+    while let Some((world, bounds, parent)) = waiting.pop_front() {
+        found.writers.extend(world.writer());
+        found.violation = world.violation;
+        if heals && found.states % HEAL_ONE_IN == 0 {
+            found.violation = world.clone().recover(RECOVERY_TICKS);
+        }
+        found.states += 1;
+        assert!(found.states < MAX_STATES, "the scene is too large");
+        if found.violation.is_some() {
+            found.story = std::iter::successors(parent, |at: &usize| trail[*at].0)
+                .map(|at| trail[at].1)
+                .collect();
+            found.story.reverse();
+            break;
+        }
+        for step in steps(&world, bounds, &links) {
+            let (mut next, mut left) = (world.clone(), bounds);
+            take(&mut next, &mut left, step);
+            let most = seen
+                .entry(fingerprint(&(
+                    &next,
+                    Bounds {
+                        arrivals: 0,
+                        ..left
+                    },
+                )))
+                .or_insert(None);
+            if *most < Some(left.arrivals) || next.violation.is_some() {
+                *most = Some(left.arrivals);
+                waiting.push_back((next, left, Some(trail.len())));
+                trail.push((parent, step));
             }
         }
-        if seen.len() > most {
-            found.states = seen.len();
-            return found;
-        }
     }
-    found.states = seen.len();
-    found.exhausted = true;
     found
 }
 
-impl Found {
-    fn note(&mut self, state: &State) {
-        let newest = state.cluster.winners.keys().next_back();
-        self.newest = self.newest.max(newest.map_or(0, |epoch| epoch.0));
-        for (member, site) in state.cluster.sites.iter().enumerate() {
-            let election = site.election.as_ref();
-            if election.is_some_and(|election| matches!(election.role(), Role::Primary(_))) {
-                self.primaries.insert(member);
-            }
+fn steps(world: &World, bounds: Bounds, links: &[(usize, usize)]) -> Vec<Step> {
+    let mut steps = Vec::new();
+    let mut offer = |step, is_possible: bool| steps.extend(is_possible.then_some(step));
+    let slowest = world.sites.iter().map(|site| site.now).min();
+    offer(Step::TickAll, bounds.ticks > 0 && !bounds.has_skew);
+    for (member, site) in world.sites.iter().enumerate() {
+        let is_linked = links.iter().any(|(from, _)| *from == member);
+        offer(
+            Step::Tick(member),
+            bounds.ticks > 0 && bounds.has_skew && Some(site.now) == slowest,
+        );
+        offer(
+            Step::Store(member),
+            site.domain().and_then(Domain::unsaved).is_some(),
+        );
+        offer(Step::Restart(member), bounds.restarts > 0 && is_linked);
+        offer(
+            Step::Write(member),
+            bounds.writes > 0 && site.may_acknowledge(),
+        );
+        let Some(domain) = site
+            .domain()
+            .filter(|domain| domain.role() == RoleName::Writer)
+        else {
+            continue;
+        };
+        for other in world.members().filter(|other| *other != member) {
+            let has_all = site.acks[other] == site.disk.log.len();
+            offer(
+                Step::HandOver(member, other),
+                bounds.handovers > 0 && has_all,
+            );
+            offer(
+                Step::Toggle(member, other),
+                bounds.proposals > 0
+                    && domain.may_propose()
+                    && (has_all || domain.awaits(&id(other))),
+            );
         }
     }
+    for &(from, to) in links {
+        offer(Step::Hear(from, to), bounds.arrivals > 0);
+        offer(
+            Step::Delay(from, to),
+            bounds.arrivals > 0 && bounds.delays > 0,
+        );
+        offer(Step::Sync(from, to), world.can_sync(from, to));
+    }
+    (0..world.delayed.len()).for_each(|at| offer(Step::Arrive(at), bounds.arrivals > 0));
+    steps
 }
 
-impl State {
-    pub(crate) fn new(cluster: Cluster, options: Options, bounds: Bounds) -> Self {
-        let members = options.members;
-        Self {
-            cluster,
-            options: Rc::new(options),
-            bounds,
-            network: Vec::new(),
-            elapsed: vec![0; members],
-            past: None,
-        }
+fn take(world: &mut World, bounds: &mut Bounds, step: Step) {
+    match step {
+        Step::Tick(member) => world.give(member, Input::Tick),
+        Step::TickAll => world.tick(),
+        Step::Store(member) => world.give(member, Input::Store),
+        Step::Restart(member) => world.restart(member),
+        Step::Write(member) => world.give(member, Input::Write),
+        Step::Arrive(at) => world.give(
+            index_of(world.delayed[at].to),
+            Input::Hear(world.delayed[at].clone()),
+        ),
+        Step::Hear(from, to) => world.hear(from, to),
+        Step::Delay(from, to) => world.delay(from, to),
+        Step::Sync(from, to) => world.sync(from, to),
+        Step::Toggle(writer, other) => world.give(writer, Input::Toggle(other)),
+        Step::HandOver(writer, other) => world.give(writer, Input::HandOver(other)),
     }
-
-    /// 64 bits for a state: among ten million states two have the same ones with a probability of 3 in a million.
-    fn fingerprint(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.cluster.hash(&mut hasher);
-        self.bounds.hash(&mut hasher);
-        self.network.hash(&mut hasher);
-        self.elapsed.hash(&mut hasher);
-        hasher.finish()
-    }
-
-    fn steps(&self) -> Vec<Step> {
-        let mut steps = Vec::new();
-        let slowest = self.elapsed.iter().min().copied().unwrap_or(0);
-        for (member, site) in self.cluster.sites.iter().enumerate() {
-            let elapsed = self.elapsed[member];
-            if elapsed < self.bounds.ticks && elapsed == slowest && self.bounds.apart > 0 {
-                steps.push(Step::Tick(member));
-            }
-            if site.persisting.is_some() {
-                steps.push(Step::Persist(member));
-            }
-            let up = site.election.is_some();
-            if up && self.bounds.crashes > 0 {
-                steps.push(Step::Crash(member));
-            }
-            if !up && self.bounds.cut_off != Some(member) {
-                steps.push(Step::Restart(member));
-            }
-            if site
-                .fetching
-                .as_ref()
-                .is_some_and(|missing| !missing.is_empty())
-            {
-                steps.push(Step::Fetch(member));
-            }
+    match step {
+        Step::Tick(_) | Step::TickAll => {
+            bounds.ticks -= u8::from(
+                world
+                    .sites
+                    .iter()
+                    .all(|site| site.now == world.sites[0].now),
+            )
         }
-        if self.bounds.apart == 0 && slowest < self.bounds.ticks {
-            steps.push(Step::TickAll);
-        }
-        if self.bounds.arrivals > 0 {
-            for at in 0..self.network.len() {
-                steps.push(Step::Arrive(at, false));
-                if self.bounds.doubles > 0 {
-                    steps.push(Step::Arrive(at, true));
-                }
-            }
-        }
-        steps
-    }
-
-    /// The states that a step leads to: one for each choice of what is said in it that arrives one day.
-    fn after(&self, step: &Step) -> Vec<Self> {
-        let mut next = self.clone();
-        next.past = Some(Rc::new(Past {
-            step: step.clone(),
-            before: self.past.clone(),
-        }));
-        let mut said = Vec::new();
-        for member in next.take(step) {
-            next.finish(member);
-            said.extend(next.cluster.messages(member));
-        }
-        next.cluster.check();
-        said.retain(|envelope| !self.loses(envelope));
-        if said.is_empty() || !next.within_epochs() {
-            return vec![next];
-        }
-        let room = self.bounds.under_way.min(next.bounds.arrivals);
-        let room = room.saturating_sub(next.network.len());
-        let choices =
-            (0..1_u32 << said.len()).filter(|choice| choice.count_ones() as usize <= room);
-        choices.map(|choice| next.with(&said, choice)).collect()
-    }
-
-    fn loses(&self, envelope: &Envelope) -> bool {
-        let ends = [envelope.from, envelope.to].map(crate::cluster::index_of);
-        let cut = self
-            .bounds
-            .cut_off
-            .is_some_and(|member| ends.contains(&member));
-        cut || self.bounds.lost.takes(&envelope.message)
-    }
-
-    fn within_epochs(&self) -> bool {
-        let sites = self.cluster.sites.iter();
-        let mut elections = sites.filter_map(|site| site.election.as_ref());
-        elections.all(|election| election.epoch().0 <= self.bounds.epochs)
-    }
-
-    fn with(&self, said: &[Envelope], choice: u32) -> Self {
-        let mut next = self.clone();
-        for (at, envelope) in said.iter().enumerate() {
-            if choice & (1 << at) != 0 {
-                next.network.push(envelope.clone());
-            }
-        }
-        next.network.sort_by_cached_key(|envelope| {
-            let mut hasher = DefaultHasher::new();
-            envelope.hash(&mut hasher);
-            hasher.finish()
-        });
-        next
-    }
-
-    /// What a member does at once.
-    fn finish(&mut self, member: usize) {
-        if !self.bounds.slow_disks {
-            self.cluster.persist(member);
-        }
-        let fetching = self.cluster.sites[member].fetching.as_ref();
-        if fetching.is_some_and(Vec::is_empty) {
-            self.cluster.catch_up(member, |_| true);
-        }
-    }
-
-    /// Does what happens, and says to whom.
-    fn take(&mut self, step: &Step) -> Vec<usize> {
-        match *step {
-            Step::Tick(member) => self.tick(member),
-            Step::TickAll => {
-                let all = 0..self.elapsed.len();
-                all.clone().for_each(|member| self.tick(member));
-                return all.collect();
-            }
-            Step::Persist(member) => self.cluster.persist(member),
-            Step::Arrive(at, double) => return vec![self.arrive(at, double)],
-            Step::Crash(member) => {
-                self.bounds.crashes -= 1;
-                self.cluster.crash(member);
-            }
-            Step::Restart(member) => self.cluster.start(member, &self.options),
-            Step::Fetch(member) => self.cluster.catch_up(member, |_| true),
-        }
-        let (Step::Tick(member)
-        | Step::Persist(member)
-        | Step::Crash(member)
-        | Step::Restart(member)
-        | Step::Fetch(member)) = *step
-        else {
-            return Vec::new();
-        };
-        vec![member]
-    }
-
-    pub(crate) fn tick(&mut self, member: usize) {
-        self.elapsed[member] += 1;
-        let site = &mut self.cluster.sites[member];
-        site.now = site.now + TICK;
-        self.cluster.tick(member, 0);
-    }
-
-    fn arrive(&mut self, at: usize, double: bool) -> usize {
-        let envelope = self.network[at].clone();
-        self.bounds.arrivals -= 1;
-        if double {
-            self.bounds.doubles -= 1;
-        } else {
-            self.network.remove(at);
-        }
-        self.cluster.deliver(&envelope);
-        crate::cluster::index_of(envelope.to)
-    }
-
-    /// How it came to this.
-    fn story(&self) -> String {
-        let first = self.past.as_deref();
-        let chain = std::iter::successors(first, |past| past.before.as_deref());
-        let steps: Vec<_> = chain.map(|past| past.step.clone()).collect();
-        let mut story = format!("{:?}:", self.cluster.violation);
-        for step in steps.iter().rev() {
-            let _ = write!(story, " {step:?}");
-        }
-        for (member, site) in self.cluster.sites.iter().enumerate() {
-            let role = site
-                .election
-                .as_ref()
-                .map(|election| (election.role(), election.ballot()));
-            let _ = write!(story, "\n{}: {role:?}", id(member));
-        }
-        story
+        Step::Restart(_) => bounds.restarts -= 1,
+        Step::Write(_) => bounds.writes -= 1,
+        Step::Arrive(_) | Step::Hear(..) => bounds.arrivals -= 1,
+        Step::Delay(..) => bounds.delays -= 1,
+        Step::Toggle(..) => bounds.proposals -= 1,
+        Step::HandOver(..) => bounds.handovers -= 1,
+        Step::Store(_) | Step::Sync(..) => {}
     }
 }

@@ -1,313 +1,272 @@
 //! Where the exploration begins, and how far it goes.
 
-use super::explore::{Bounds, Found, Lost, State, TICK};
-use crate::cluster::site::{Entry, Quiet};
-use crate::cluster::{Cluster, Options, id, index_of};
+use super::explore::{Bounds, Found, explore};
+use super::site::{Disk, Input, TICK};
+use super::world::{Violation, World};
+use crate::cluster::id;
+use kevy_elect::group::Config;
 use kevy_elect::{Mutation, Timing};
-use kevy_proto::election::{Ballot, Envelope};
-use kevy_proto::replication::Epoch;
-use kevy_proto::time::Instant;
 
-/// Heartbeats each tick. Clocks differ by a tick at most, so that a span may be measured two ticks too long or too short.
+/// Clocks differ by a tick at most, so a span may be measured two ticks too long or too short.
 const TIMING: Timing = Timing {
     heartbeat: TICK,
     down_after: TICK.saturating_mul(4),
     election_timeout: TICK.saturating_mul(2),
     lease: TICK.saturating_mul(2),
-    catch_up: TICK.saturating_mul(4),
+    catch_up: TICK.saturating_mul(8),
 };
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
 
-/// A beginning.
-pub(crate) struct Scene {
-    pub(crate) name: &'static str,
-    /// What has happened when it begins.
-    prepare: fn(&mut State),
+pub(super) struct Scene {
+    pub(super) name: &'static str,
+    members: usize,
+    /// The domain is a scope with the writer a and the fallback b. The others are readers.
+    is_scope: bool,
+    has_slow_disks: bool,
+    prepare: fn(&mut World),
+    links: &'static str,
     bounds: Bounds,
-    /// In ticks. Where it does not matter it is long, so that heartbeats need not be explored.
-    down_after: u32,
-    shards: u16,
-    /// What must be reached somewhere: how many epochs are won, how many different members are primary.
-    reached: (u64, usize),
+    /// Exactly these members get to write.
+    pub(super) writers: &'static str,
 }
 
-const BOUNDS: Bounds = Bounds {
-    ticks: 3,
-    apart: 1,
-    slow_disks: false,
-    arrivals: 5,
-    under_way: 2,
-    doubles: 0,
-    crashes: 0,
-    cut_off: None,
-    lost: Lost::Nothing,
-    epochs: 3,
+const fn within(ticks: u8, arrivals: u8) -> Bounds {
+    Bounds {
+        ticks,
+        has_skew: false,
+        arrivals,
+        delays: 0,
+        restarts: 0,
+        writes: 0,
+        proposals: 0,
+        handovers: 0,
+    }
+}
+
+const GROUP: Scene = Scene {
+    name: "",
+    members: 3,
+    is_scope: false,
+    has_slow_disks: false,
+    prepare: a_writes,
+    links: "abc",
+    bounds: within(1, 7),
+    writers: "",
+};
+const SCOPE: Scene = Scene {
+    is_scope: true,
+    ..GROUP
 };
 
-pub(crate) const SCENES: &[Scene] = &[
-    // Nobody is primary, all are free, b is behind: who gets whose vote?
-    Scene {
-        name: "votes",
-        prepare: free_members,
-        bounds: Bounds {
-            apart: 0,
-            arrivals: 4,
-            lost: Lost::Heartbeats,
-            ..BOUNDS
-        },
-        down_after: 8,
-        shards: 1,
-        reached: (2, 0),
-    },
-    // The same, but b alone has heard that all are free: it stands, and should not get a vote.
-    Scene {
-        name: "behind",
-        prepare: only_b_knows,
-        bounds: Bounds {
-            lost: Lost::Heartbeats,
-            ..BOUNDS
-        },
-        down_after: 8,
-        shards: 1,
-        reached: (0, 0),
-    },
-    // The same for longer, while members crash: do votes survive?
-    Scene {
-        name: "crashes",
-        prepare: free_members,
-        bounds: Bounds {
-            ticks: 6,
-            arrivals: 2,
-            epochs: 1,
-            crashes: 1,
-            slow_disks: true,
-            apart: 0,
-            lost: Lost::AllButOffers,
-            ..BOUNDS
-        },
-        down_after: 4,
-        shards: 1,
-        reached: (0, 0),
-    },
-    // a is primary and cut off, but for an answer that is late: its lease, and those of its successors.
-    Scene {
-        name: "lease",
-        prepare: primary_a_and_a_late_answer,
-        bounds: Bounds {
-            ticks: 4,
-            arrivals: 6,
-            lost: Lost::IdleHeartbeats,
-            cut_off: Some(0),
-            epochs: 2,
-            ..BOUNDS
-        },
-        down_after: 4,
-        shards: 1,
-        reached: (2, 2),
-    },
-    // a is primary and cut off; c has not heard it for long and would stand, b has heard it just now.
-    Scene {
-        name: "loyalty",
-        prepare: primary_a_unheard_by_c,
-        bounds: Bounds {
-            ticks: 3,
-            arrivals: 6,
-            lost: Lost::IdleHeartbeats,
-            cut_off: Some(0),
-            epochs: 2,
-            ..BOUNDS
-        },
-        down_after: 4,
-        shards: 1,
-        reached: (1, 1),
-    },
-    // a is primary and cut off, b and c may restart: they are bound to it, and do not know that they are.
-    Scene {
-        name: "restarts",
-        prepare: primary_a,
-        bounds: Bounds {
-            ticks: 2,
-            arrivals: 6,
-            crashes: 2,
-            cut_off: Some(0),
-            ..BOUNDS
-        },
-        down_after: 4,
-        shards: 1,
-        reached: (1, 1),
-    },
-    // a was primary and has died; what it acknowledged is on b for one shard, on c for the other.
-    Scene {
-        name: "data",
-        prepare: scattered_data,
-        bounds: Bounds {
-            ticks: 2,
-            arrivals: 6,
-            lost: Lost::IdleHeartbeats,
-            cut_off: Some(0),
-            ..BOUNDS
-        },
-        down_after: 4,
-        shards: 2,
-        reached: (2, 1),
-    },
+#[rustfmt::skip]
+pub(super) const SCENES: &[Scene] = &[
+    Scene { name: "votes", prepare: all_are_free, bounds: within(2, 5), writers: "abc", ..GROUP },
+    Scene { name: "late votes", prepare: all_are_free, links: "ab", bounds: Bounds { delays: 1, ..within(3, 5) }, writers: "a", ..GROUP },
+    Scene { name: "crashes", prepare: a_stands, has_slow_disks: true, bounds: Bounds { restarts: 1, ..within(4, 2) }, ..GROUP },
+    Scene { name: "lease", prepare: a_promise_is_late, links: "bc", bounds: Bounds { has_skew: true, ..within(3, 6) }, writers: "ab", ..GROUP },
+    Scene { name: "late writer", prepare: a_claim_is_late, links: "bc", bounds: within(2, 7), writers: "b", ..GROUP },
+    Scene { name: "loyalty", prepare: only_c_hears_a, links: "bc", bounds: Bounds { has_skew: true, ..within(3, 6) }, writers: "a", ..GROUP },
+    Scene { name: "restarts", prepare: only_c_hears_a, links: "bc", bounds: Bounds { restarts: 2, ..within(2, 9) }, writers: "a", ..GROUP },
+    Scene { name: "data", prepare: c_is_ahead, has_slow_disks: true, links: "bc", bounds: within(2, 7), writers: "c", ..GROUP },
+    Scene { name: "lost disk", prepare: b_loses_its_disk, bounds: within(1, 6), writers: "a", ..GROUP },
+    Scene { name: "repair", prepare: b_is_repaired, bounds: within(1, 6), writers: "a", ..GROUP },
+    Scene { name: "cold start", prepare: a_starts_late, bounds: within(0, 9), writers: "b", ..GROUP },
+    Scene { name: "old disk", prepare: a_is_restored, bounds: within(1, 6), writers: "ab", ..GROUP },
+    Scene { name: "hand-over", bounds: Bounds { handovers: 1, writes: 1, ..within(0, 7) }, writers: "abc", ..GROUP },
+    Scene { name: "five", members: 5, prepare: c_and_d_are_ahead, links: "bc cd ce", bounds: within(0, 16), writers: "c", ..GROUP },
+    Scene { name: "in-sync set", has_slow_disks: true, bounds: Bounds { proposals: 2, writes: 1, restarts: 1, ..within(0, 3) }, writers: "a", ..SCOPE },
+    Scene { name: "lonely writer", prepare: a_tries_to_drop_b, bounds: within(0, 9), writers: "ab", ..SCOPE },
+    Scene { name: "stale fallback", prepare: a_has_dropped_b, links: "bc", bounds: within(2, 8), ..SCOPE },
+    Scene { name: "reader", prepare: c_is_ahead, links: "bc", bounds: Bounds { restarts: 1, ..within(2, 8) }, writers: "b", ..SCOPE },
+    Scene { name: "move", bounds: Bounds { handovers: 1, ..within(0, 8) }, writers: "abc", ..SCOPE },
+    Scene { name: "interrupted move", links: "ac", bounds: Bounds { handovers: 1, writes: 1, restarts: 1, ..within(1, 8) }, writers: "ac", ..SCOPE },
+    Scene { name: "fallback's lost disk", prepare: b_loses_its_disk, bounds: within(1, 6), writers: "a", ..SCOPE },
+    Scene { name: "fallback's repair", prepare: b_is_repaired, bounds: within(0, 10), writers: "a", ..SCOPE },
+    Scene { name: "scope's cold start", prepare: a_starts_late, bounds: within(0, 9), writers: "ab", ..SCOPE },
+    Scene { name: "writer's old disk", prepare: a_is_restored, bounds: within(0, 11), writers: "a", ..SCOPE },
+    Scene { name: "five with readers", members: 5, prepare: c_and_d_are_ahead, links: "bc bd be", bounds: within(0, 16), writers: "b", ..SCOPE },
+];
+
+#[rustfmt::skip]
+pub(super) const LIMITS: &[(Scene, Violation)] = &[
+    (Scene { name: "unheard write", prepare: a_is_restored_without_b, links: "ac", ..GROUP }, Violation::LostWrite),
+    (Scene { name: "unheard write to a scope", prepare: a_is_restored_without_b, links: "ac", bounds: within(1, 9), ..SCOPE }, Violation::LostWrite),
+    (Scene { name: "unheard term", prepare: a_forgets_a_term, links: "ac", ..GROUP }, Violation::TwoWinners),
+    (Scene { name: "unheard term of a scope", prepare: a_forgets_a_term, links: "ac", ..SCOPE }, Violation::TwoWinners),
 ];
 
 impl Scene {
-    pub(crate) fn begin(&self, mutation: Mutation) -> State {
-        let options = Options {
-            members: 3,
-            shards: self.shards,
-            timing: Timing {
-                down_after: TICK * self.down_after,
-                ..TIMING
-            },
+    pub(super) fn explore(&self, mutation: Mutation, heals: bool) -> Found {
+        let config = Config {
+            members: (0..self.members).map(id).collect(),
+            own: 0,
+            stems: vec!["".into()],
+            stream_port: (!self.is_scope).then_some(1),
+            timing: TIMING,
             mutation,
         };
-        let mut cluster = Cluster::new(&options, Instant::from_nanos(0));
-        for member in 0..3 {
-            cluster.crash(member);
-            cluster.sites[member].disk = Some(Ballot::default());
-            cluster.sites[member].marks.1 = Quiet(true);
-            cluster.start(member, &options);
-        }
-        let mut state = State::new(cluster, options, self.bounds.clone());
-        (self.prepare)(&mut state);
-        state.elapsed.fill(0);
-        assert_eq!(state.cluster.violation, None);
-        state
-    }
-
-    /// The scene is about something.
-    pub(crate) fn reaches(&self, found: &Found) {
-        let reached = (found.newest, found.primaries.len());
-        assert!(
-            reached.0 >= self.reached.0 && reached.1 >= self.reached.1,
-            "{}: {reached:?}",
-            self.name
-        );
+        let priorities = if self.is_scope {
+            [Some(1), Some(2), None, None, None]
+        } else {
+            [Some(0); 5]
+        };
+        let mut world = World::new(&config, &priorities[..self.members], self.has_slow_disks);
+        (self.prepare)(&mut world);
+        explore(world, self.bounds, self.links, heals)
     }
 }
 
-/// Clocks go on, and everything that is said arrives at once.
-fn settle(state: &mut State, ticks: u64, members: &[usize]) {
-    for _ in 0..ticks {
-        for member in 0..3 {
-            state.tick(member);
-        }
-        exchange(state, members);
+/// `down_after` passes. Nobody has heard yet that the others are free.
+fn wait(world: &mut World, links: &str) {
+    world.run(3, links);
+    world.tick();
+}
+
+fn all_are_free(world: &mut World) {
+    wait(world, &"abcde"[world.members()]);
+}
+
+/// Its vote is not stored yet.
+fn a_stands(world: &mut World) {
+    all_are_free(world);
+    world.hear(B, A);
+}
+
+/// All follow a, and the fallback of a scope is in sync.
+fn a_writes(world: &mut World) {
+    let all = &"abcde"[world.members()];
+    world.run(5, all);
+    // Some mutants prefer another member.
+    if let Some(other) = world.writer().filter(|writer| *writer != A) {
+        world.give(other, Input::HandOver(A));
+    }
+    world.run(1, all);
+    assert_eq!(world.writer(), Some(A));
+    if world.has_sets() {
+        world.give(A, Input::Toggle(B));
+        world.exchange(all);
     }
 }
 
-/// Returns what was said.
-fn exchange(state: &mut State, members: &[usize]) -> Vec<Envelope> {
-    let mut all = Vec::new();
-    loop {
-        let mut said = Vec::new();
-        for member in members {
-            state.cluster.persist(*member);
-            state.cluster.catch_up(*member, |_| true);
-            said.extend(state.cluster.messages(*member));
-        }
-        if said.is_empty() {
-            return all;
-        }
-        for envelope in said {
-            state.cluster.deliver(&envelope);
-            all.push(envelope);
-        }
+fn write(world: &mut World, links: &str) {
+    world.give(A, Input::Write);
+    world.exchange(links);
+}
+
+fn a_promise_is_late(world: &mut World) {
+    a_writes(world);
+    world.delay(B, A);
+    world.run(1, "bc");
+}
+
+fn a_claim_is_late(world: &mut World) {
+    a_writes(world);
+    world.delay(A, C);
+    wait(world, "bc");
+}
+
+fn only_c_hears_a(world: &mut World) {
+    a_writes(world);
+    wait(world, "ac bc");
+    world.exchange("ac");
+}
+
+fn a_dies_after_a_write(world: &mut World, reached: &str) {
+    a_writes(world);
+    write(world, reached);
+    world.give(A, Input::Crash);
+    all_are_free(world);
+}
+
+fn c_is_ahead(world: &mut World) {
+    a_dies_after_a_write(world, "ac");
+}
+
+fn c_and_d_are_ahead(world: &mut World) {
+    a_dies_after_a_write(world, "acd");
+}
+
+/// Only a and b had the last write, and a is cut off for a while.
+fn damage_b(world: &mut World, damage: fn(&mut Disk)) {
+    a_writes(world);
+    write(world, "ab");
+    let mut disk = world.sites[B].disk.clone();
+    assert_eq!(world.acknowledged.as_ref(), disk.log.last());
+    damage(&mut disk);
+    world.give(B, Input::Start(disk));
+    wait(world, "bc");
+}
+
+fn b_loses_its_disk(world: &mut World) {
+    damage_b(world, |disk| *disk = Disk::default());
+}
+
+fn b_is_repaired(world: &mut World) {
+    damage_b(world, |disk| {
+        disk.log.pop();
+        disk.ballot.as_mut().expect("it has voted").is_trusted = false;
+    });
+}
+
+/// All have stopped. Only a has the last write, and the others have heard so just before they may vote.
+fn a_starts_late(world: &mut World) {
+    a_writes(world);
+    write(world, "");
+    world.give(A, Input::Crash);
+    world.restart(B);
+    world.restart(C);
+    wait(world, "bc");
+    world.hear(C, B);
+    world.restart(A);
+    world.hear(A, B);
+    world.hear(A, C);
+}
+
+/// Nobody has heard of the smaller set, or of the write behind it.
+fn a_tries_to_drop_b(world: &mut World) {
+    a_writes(world);
+    world.give(A, Input::Toggle(B));
+    write(world, "");
+    wait(world, "bc");
+}
+
+/// Only the reader has heard of the smaller set.
+fn a_has_dropped_b(world: &mut World) {
+    a_writes(world);
+    world.give(A, Input::Toggle(B));
+    world.exchange("ac");
+    write(world, "");
+    (0..4).for_each(|_| world.tick());
+}
+
+/// a returns with an image from before what `meanwhile` does.
+fn restore_a(world: &mut World, meanwhile: fn(&mut World)) {
+    a_writes(world);
+    let image = world.sites[A].disk.clone();
+    meanwhile(world);
+    world.forget_votes(A);
+    world.give(A, Input::Start(image));
+}
+
+/// Only b has the last write. The writer of a scope stands again without a wait.
+fn a_is_restored(world: &mut World) {
+    restore_a(world, |world| write(world, "ab"));
+    if !world.has_sets() {
+        all_are_free(world);
     }
 }
 
-/// The wait of the start is over, everybody knows of everybody else that it is free, and nobody stands yet.
-fn free_members(state: &mut State) {
-    nearly_free(state);
-    exchange_once(state, &[0, 1, 2]);
+fn a_is_restored_without_b(world: &mut World) {
+    restore_a(world, |world| write(world, "ab"));
+    wait(world, "ac");
 }
 
-fn only_b_knows(state: &mut State) {
-    nearly_free(state);
-    exchange_once(state, &[1]);
-}
-
-fn nearly_free(state: &mut State) {
-    let entry = Entry {
-        epoch: Epoch(0),
-        value: 99,
-    };
-    for member in [0, 2] {
-        state.cluster.sites[member].shards[0].entries.push(entry);
-        state.cluster.inform(member);
-    }
-    let wait = state.options.timing.down_after.as_secs();
-    settle(state, wait - 1, &[0, 1, 2]);
-}
-
-/// One more tick; what is said in it says who is free, and nobody stands yet.
-fn exchange_once(state: &mut State, to: &[usize]) {
-    for member in 0..3 {
-        state.tick(member);
-    }
-    let said: Vec<_> = (0..3)
-        .flat_map(|member| state.cluster.messages(member))
-        .collect();
-    let heard = |envelope: &&Envelope| to.contains(&index_of(envelope.to));
-    let heard = said.iter().filter(heard);
-    heard.for_each(|envelope| state.cluster.deliver(envelope));
-}
-
-/// a has opened writes, b and c follow, leases are fresh.
-fn primary_a(state: &mut State) {
-    settle(state, 7, &[0, 1, 2]);
-    assert_eq!(state.cluster.winners.len(), 1);
-    assert_eq!(state.cluster.winners.get(&Epoch(1)), Some(&0));
-}
-
-fn primary_a_and_a_late_answer(state: &mut State) {
-    settle(state, 6, &[0, 1, 2]);
-    for member in 0..3 {
-        state.tick(member);
-    }
-    let said = exchange(state, &[0, 1, 2]);
-    let answer = |envelope: &Envelope| (envelope.from, envelope.to) == (id(1), id(0));
-    let answer = said.into_iter().rfind(answer);
-    settle(state, 1, &[1, 2]);
-    state.network.extend(answer);
-    assert_eq!((state.network.len(), state.cluster.winners.len()), (1, 1));
-}
-
-fn primary_a_unheard_by_c(state: &mut State) {
-    primary_a(state);
-    for _ in 0..3 {
-        for member in 0..3 {
-            state.tick(member);
-        }
-        for _ in 0..4 {
-            for member in 0..3 {
-                state.cluster.persist(member);
-                let said = state.cluster.messages(member);
-                let cut = |envelope: &&Envelope| (envelope.from, envelope.to) != (id(0), id(2));
-                said.iter()
-                    .filter(cut)
-                    .for_each(|envelope| state.cluster.deliver(envelope));
-            }
-        }
-    }
-}
-
-fn scattered_data(state: &mut State) {
-    primary_a(state);
-    for follower in [1, 2] {
-        for shard in [0, 1] {
-            state.cluster.replicate(follower, shard, 9);
-        }
-    }
-    for shard in [0, 1] {
-        state.cluster.write(0, shard);
-        state.cluster.replicate(1 + usize::from(shard), shard, 9);
-    }
-    state.cluster.acknowledge(0);
-    assert_eq!(state.cluster.acknowledged.len(), 2);
-    state.cluster.crash(0);
-    settle(state, 3, &[1, 2]);
-    exchange_once(state, &[1, 2]);
+fn a_forgets_a_term(world: &mut World) {
+    restore_a(world, |world| {
+        world.give(A, Input::HandOver(B));
+        world.exchange("ab");
+    });
+    wait(world, "ac");
 }

@@ -1,0 +1,211 @@
+//! Members whose `scopes` is edited: each key keeps its term, and its best copy.
+
+use crate::cluster::id;
+use kevy_elect::group::{Config, Domain, Duty, Event, Fetch, Group, Obstacle};
+use kevy_elect::{Mutation, Timing};
+use kevy_proto::domain::{Copy, Placement, Position, Regions, Stem};
+use kevy_proto::time::Instant;
+
+const ONE: &[&str] = &[""];
+const TWO: &[&str] = &["", "p:"];
+const ALL: &[usize] = &[0, 1, 2];
+
+/// Three members without followers. Only member `i` stands for domain `i`.
+struct Members {
+    groups: Vec<Group>,
+    now: Instant,
+    mutation: Mutation,
+    /// Who has fetched which region from whom.
+    fetches: Vec<(usize, Stem, usize)>,
+    /// Whether a winner that is ready begins to write.
+    opens: bool,
+}
+
+fn config(own: usize, stems: &[&str], mutation: Mutation) -> Config {
+    Config {
+        members: (0..3).map(id).collect(),
+        own,
+        stems: stems.iter().map(|stem| Stem::from(*stem)).collect(),
+        stream_port: None,
+        timing: Timing::default(),
+        mutation,
+    }
+}
+
+impl Members {
+    fn formed(stems: &[&str], mutation: Mutation) -> Self {
+        let now = Instant::default();
+        let groups = (0..3)
+            .map(|own| Group::new(config(own, stems, mutation), &[], 0, now))
+            .collect();
+        let mut members = Self {
+            groups,
+            now,
+            mutation,
+            fetches: Vec::new(),
+            opens: true,
+        };
+        members.run(ALL);
+        assert!((0..stems.len()).all(|index| members.writes(index)));
+        members
+    }
+
+    fn restart(&mut self, members: &[usize], stems: &[&str]) {
+        for &member in members {
+            let (old, config) = (
+                self.groups[member].domains(),
+                config(member, stems, self.mutation),
+            );
+            let ballots: Vec<_> = old.iter().filter_map(Domain::durable).cloned().collect();
+            let mut group = Group::new(config.clone(), &ballots, self.now.nanos, self.now);
+            for index in 0..stems.len() {
+                let copies = Regions::inherit(
+                    old.iter().map(|domain| &domain.local().copies),
+                    &config.stems,
+                    index,
+                );
+                group.domain_mut(index).0.local_mut().copies =
+                    copies.expect("every key had a domain");
+            }
+            self.groups[member] = group;
+        }
+    }
+
+    /// Twenty seconds pass for the members that are `up`.
+    fn run(&mut self, up: &[usize]) {
+        for _ in 0..100 {
+            self.now = self.now + Timing::default().heartbeat;
+            for &member in up {
+                self.groups[member].advance(0, self.now);
+                (0..self.groups[member].domains().len())
+                    .for_each(|index| self.serve(member, index));
+                while let Some((to, heartbeat)) = self.groups[member].poll_heartbeat() {
+                    if up.contains(&to) {
+                        self.groups[to].handle_heartbeat(&heartbeat, self.now);
+                    }
+                }
+            }
+        }
+    }
+
+    fn serve(&mut self, member: usize, index: usize) {
+        let (domain, peers) = self.groups[member].domain_mut(index);
+        domain.local_mut().wishes.priority = (member == index).then_some(0);
+        if let Duty::Fetch(fetch) = domain.duty() {
+            let Fetch {
+                from,
+                region,
+                target,
+                ..
+            } = fetch.clone();
+            self.fetches.push((member, region.selected().clone(), from));
+            domain.local_mut().copies.set(
+                &region,
+                &Copy {
+                    position: target,
+                    ..Copy::default()
+                },
+            );
+        } else if domain.duty() == Duty::Ready && self.opens {
+            let start = Position {
+                term: domain.term(),
+                offset: 1,
+                branch: member as u64 + 1,
+            };
+            domain.local_mut().copies = domain.local().copies.map(|_| Copy {
+                position: Some(start),
+                ..Copy::default()
+            });
+            domain.begin_opening();
+            domain.open(peers, start, Vec::new(), Placement::default());
+        }
+        if let Some(ballot) = domain.unsaved().cloned() {
+            domain.handle_stored(ballot);
+        }
+    }
+
+    fn domain(&self, index: usize) -> &Domain {
+        &self.groups[index].domains()[index]
+    }
+
+    fn writes(&self, index: usize) -> bool {
+        self.domain(index).may_acknowledge(self.now)
+    }
+}
+
+#[test]
+fn a_new_prefix_is_fetched_from_its_former_writer_in_a_later_term() {
+    let mut members = Members::formed(ONE, Mutation::None);
+    let term = members.domain(0).term();
+    members.restart(ALL, TWO);
+    members.run(ALL);
+    assert_eq!(members.fetches, [(1, "p:".into(), 0)]);
+    assert!(members.writes(0) && members.writes(1) && members.domain(1).term() > term);
+}
+
+#[test]
+fn a_removed_prefix_waits_for_its_writer_and_is_fetched_from_it() {
+    for (mutation, fetches) in [
+        (Mutation::None, vec![(0, "p:".into(), 1)]),
+        (Mutation::SkipMerge, Vec::new()),
+    ] {
+        let mut members = Members::formed(TWO, mutation);
+        members.restart(ALL, ONE);
+        members.run(&[0, 2]);
+        assert_eq!(
+            members.domain(0).obstacle(members.groups[0].peers()),
+            Some(Obstacle::NoCurrentCopy("p:".into()))
+        );
+        assert!(!members.writes(0));
+        members.run(ALL);
+        assert!(members.writes(0));
+        assert_eq!(members.fetches, fetches);
+    }
+}
+
+#[test]
+fn a_writer_with_the_old_table_is_fenced_and_awaited() {
+    for (mutation, is_fenced) in [(Mutation::None, true), (Mutation::IgnoreShapes, false)] {
+        let mut members = Members::formed(ONE, mutation);
+        members.restart(&[1, 2], TWO);
+        members.run(ALL);
+        assert_eq!((members.writes(0), members.writes(1)), (!is_fenced, false));
+        assert_eq!(
+            members.domain(1).obstacle(members.groups[1].peers()),
+            Some(Obstacle::OtherTable(id(0)))
+        );
+    }
+}
+
+#[test]
+fn a_scope_whose_keys_stay_keeps_its_term_through_an_edit() {
+    let mut members = Members::formed(TWO, Mutation::None);
+    let term = members.domain(1).term();
+    members.restart(&[0, 2], &["", "p:", "q:"]);
+    members.run(ALL);
+    assert!(members.writes(1) && members.writes(2));
+    assert_eq!(members.domain(1).term(), term);
+}
+
+#[test]
+fn a_better_copy_that_never_becomes_ready_is_reported_and_awaited_once() {
+    let mut members = Members::formed(ONE, Mutation::None);
+    let better = members.domain(0).local().copies.map(|own| Copy {
+        position: own.position.map(|position| Position {
+            offset: 9,
+            ..position
+        }),
+        is_installing: true,
+        ..*own
+    });
+    members.groups[2].domain_mut(0).0.local_mut().copies = better;
+    members.opens = false;
+    members.restart(&[0], ONE);
+    members.run(ALL);
+    let domain = members.groups[0].domain_mut(0).0;
+    assert_eq!(domain.duty(), Duty::Ready);
+    assert_eq!(
+        std::iter::from_fn(|| domain.poll_event()).last(),
+        Some(Event::Skipped(domain.term(), id(2)))
+    );
+}
