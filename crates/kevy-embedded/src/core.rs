@@ -137,6 +137,14 @@ impl Core {
         lock(&self.shards[index])
     }
 
+    /// Whether a reader of the effects may lack the keys from which a command computes its result.
+    #[inline]
+    pub(crate) fn needs_values(&self) -> bool {
+        self.member.is_some()
+            || self.scopes.is_some()
+            || self.writer.as_deref().is_some_and(Writer::needs_values)
+    }
+
     /// A shard's share of the memory; 0 if there is no limit.
     pub(crate) fn memory_limit_bytes(&self) -> u64 {
         let shards = self.shards.len() as u64;
@@ -246,15 +254,19 @@ impl Core {
     /// What was done so far under the locks counts, and more is to come. Gives what a reply has to wait for.
     pub(crate) fn settle_within(&self, held: &mut Held<'_>) -> Gate {
         let mut gate = Gate::default();
-        match (&self.log, self.writer.as_deref()) {
-            (Some(log), writer) => gate = log.append(held, writer),
-            (None, Some(writer)) if held.effect_bytes() > 0 => writer.append(held.entry()),
-            (None, _) => {}
+        let (writer, member) = (self.writer.as_deref(), self.member.as_deref());
+        if let Some(log) = &self.log {
+            gate = log.append(held, writer, member);
+        } else if (writer.is_some() || member.is_some()) && held.effect_bytes() > 0 {
+            let entry = held.entry();
+            if let Some(member) = member {
+                member.feed(member.changed(held), |_| entry.clone());
+            }
+            if let Some(writer) = writer {
+                writer.append(entry);
+            }
         }
-        if let Some(member) = &self.member {
-            member.record(held);
-        }
-        held.shards().for_each(|(_, shard)| shard.effects.clear());
+        held.clear_effects();
         gate
     }
 

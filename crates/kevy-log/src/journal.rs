@@ -12,6 +12,7 @@ mod backoff;
 mod endings;
 mod health;
 mod long_entries;
+mod noting;
 mod pinning;
 mod recovery;
 mod retention;
@@ -23,12 +24,13 @@ pub(crate) use recovery::push_closing;
 
 use super::checkpoint::CHECKPOINT_FILE;
 use super::manifest::{Files, Manifest};
+use super::notes::Notes;
 use super::operation::{DiskAction, DiskFault, DiskOperation, DiskTask};
 use super::snapshot::SnapshotWriter;
 use super::survey::Survey;
 use super::writer::{LogWriter, Operation, SyncPolicy};
 use bytes::{Bytes, BytesMut};
-use kevy_proto::log::{Entry, FileKind, SegmentHeader, TransactionPart};
+use kevy_proto::log::{Entry, FileKind, SegmentHeader};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -58,12 +60,12 @@ pub struct JournalConfig {
 #[derive(Debug)]
 pub struct Journal {
     config: JournalConfig,
-    writer: LogWriter,
+    pub(crate) writer: LogWriter,
     segment_file: Arc<str>,
     /// How long a segment grows before the next begins.
     segment_bytes: u64,
     /// What the log tells about transactions.
-    survey: Survey,
+    pub(crate) survey: Survey,
     chore: Chore,
     /// An operation of the chore is under way.
     is_chore_busy: bool,
@@ -79,6 +81,7 @@ pub struct Journal {
     is_removing: bool,
     pin: pinning::Pin,
     retention: retention::Retention,
+    notes: Notes,
     /// What went wrong last, until something succeeds.
     fault: Option<DiskFault>,
     health: health::Health,
@@ -159,6 +162,7 @@ impl Journal {
             is_removing: false,
             pin: pinning::Pin::default(),
             retention: retention::Retention::default(),
+            notes: Notes::default(),
             fault: None,
             health: health::Health::default(),
             base_bytes,
@@ -185,11 +189,6 @@ impl Journal {
     /// Looks at an entry that is appended.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);
-    }
-
-    /// Looks at a part that is appended.
-    pub fn note_part(&mut self, part: &TransactionPart) {
-        self.survey.note_part(part);
     }
 
     /// Where the log ends: what was appended last is durable once [`Journal::synced`] has come here.

@@ -59,7 +59,7 @@ pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
 pub use upstream::Upstream;
 pub use waits::{Awaited, ReplicaQuestion, ReplicaWait, Token};
-pub(crate) use waits::{Progress, Waits};
+pub(crate) use waits::{FollowerWait, Progress, Waits};
 
 use crate::base::Env;
 use crate::clients::Clients;
@@ -373,10 +373,10 @@ impl Replication {
     }
 
     /// Answers whoever has waited for what this turn has brought.
-    pub(crate) fn finish_waits(&mut self, cx: &mut Context<'_>) {
-        self.tell_handed_over(cx.env);
+    pub(crate) fn finish_waits(&mut self, env: &mut Env) {
+        self.tell_handed_over(env);
         self.tell_stopped();
-        self.end_overdue_change(cx.env);
+        self.end_overdue_change(env);
     }
 
     /// When the next turn is due at the latest.

@@ -33,9 +33,12 @@ impl Shard {
         self.env.keep_alives().note_turn(id, now);
         self.with_election(|election, cx| election.tell_started(cx.replication, is_lost));
         if self.scopes.is_some() {
-            self.with_replication(|replication, _| replication.tell_elected_position());
+            let elected = self
+                .replication
+                .as_deref()
+                .and_then(Replication::elected_history);
             self.own_store();
-            self.with_scopes(Scoping::begin_scopes);
+            self.with_scopes(|scoping, cx| scoping.begin_scopes(cx, elected));
         }
     }
 
@@ -87,10 +90,10 @@ impl Shard {
         self.follow_redis();
         self.go_on_installing();
         self.drive_full_syncs();
-        self.with_replication(Replication::take_source_events);
+        self.with_replication_unlocked(Replication::take_source_events);
         self.drive_scopes();
         self.note_replicated();
-        self.with_replication(Replication::finish_waits);
+        self.with_replication_unlocked(|replication, env, _| replication.finish_waits(env));
         if let (Some(election), Some(replication)) = (&mut self.election, &self.replication)
             && self.env.needs_resync()
             && let Some(mut log) = self.durability.own_log()
@@ -102,9 +105,9 @@ impl Shard {
         }
         self.update_group();
         self.with_elector(|elector, cx| {
-            cx.replication.describe_members(cx.env, elector.election());
+            elector.describe_members(cx);
         });
-        self.with_replication(|replication, cx| replication.drive_finder(cx.env));
+        self.with_replication_unlocked(|replication, env, _| replication.drive_finder(env));
         if self.clients.has_relayed() {
             self.relay_publications();
         }
@@ -113,7 +116,7 @@ impl Shard {
         self.review_hold();
         self.review_waits();
         self.handle_local();
-        self.with_replication(|replication, cx| replication.announce_links(cx.env));
+        self.with_replication_unlocked(|replication, env, _| replication.announce_links(env));
     }
 
     fn relay_publications(&mut self) {
@@ -206,9 +209,6 @@ impl Shard {
     )]
     pub(super) fn take_node_message(&mut self, message: &NodeMessage) {
         match *message {
-            NodeMessage::Started(position, _) if self.scopes.is_some() => {
-                self.with_scopes(|scoping, _| scoping.note_elected(position))
-            }
             NodeMessage::Started(position, is_lost) => {
                 self.with_election(|election, cx| election.note_started(cx, position, is_lost))
             }

@@ -80,12 +80,19 @@ impl Shard {
             }
             unix = unix.max(part.stamp.unix);
             self.run_part(&mut part);
-            self.return_part(part);
+            self.return_queued_part(part);
         }
         self.env.set_unix(unix);
         self.stores.widen_to(&held);
         let exec = &mut self.exec;
         (exec.unit, exec.plan, exec.reply_limit, exec.asker) = prepared;
+    }
+
+    fn return_queued_part(&mut self, part: Box<Part>) {
+        if part.is_long_work() {
+            self.stores.end_long_work(part.store);
+        }
+        self.return_part(part);
     }
 
     pub(super) fn return_part(&mut self, part: Box<Part>) {
@@ -137,19 +144,8 @@ impl Shard {
         // An abandoned part keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
         if !replies.is_abandoned {
             replies.dependencies = self.end_part(id, part.pinned());
-            self.complete_records(part);
         }
         part.replies = replies;
-    }
-
-    fn complete_records(&mut self, part: &Part) {
-        if part.writes
-            && self
-                .stores
-                .complete_for_followers(&part.stamp.records, part.store)
-        {
-            self.env.wake(ShardId(0));
-        }
     }
 
     /// Runs the steps of one session.
@@ -170,6 +166,9 @@ impl Shard {
         };
         self.act_for(caller, limit);
         self.want_effects(id);
+        if part.is_slow && steps.start == 0 {
+            self.announce_part_if_long(part);
+        }
         // If nobody watches the keys, the effects of many steps are recorded at once.
         let store = self.stores.get(id);
         let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
@@ -317,8 +316,7 @@ impl Shard {
                 if let Some(epoch) = part.pinned() {
                     self.stores.unpin(epoch);
                 }
-                self.complete_records(&part);
-                self.return_part(part);
+                self.return_queued_part(part);
             }
         }
     }

@@ -3,6 +3,7 @@
 //! * `select` finds the requests of a pipeline that need nothing from another store, and `collect` sorts them into the open
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
+//! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
 //! * `execute` runs the parts of a latched store;
 //! * `assemble` puts the replies back in the order of the requests;
 //! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
@@ -14,6 +15,7 @@ mod collect;
 mod cut;
 mod delegate;
 mod execute;
+mod long_work;
 mod part;
 mod queues;
 mod replay;
@@ -33,7 +35,7 @@ use kevy_proto::command::Join;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Span;
 use kevy_proto::time::Instant;
-use kevy_scope::ScopeIndex;
+
 use part::Part;
 pub(crate) use replay::ReplayFaults;
 pub(crate) use replay::{Sorter, Target};
@@ -104,8 +106,6 @@ struct Batch {
     extra_cost: usize,
     /// It has a request that is refused at `maxmemory`.
     grows: bool,
-    /// The scopes that it writes.
-    scopes: Vec<ScopeIndex>,
     /// The version of the script cache that had its first script.
     script_version: Option<u64>,
     /// If it is delegated: once this is set, no further script of it begins.
@@ -206,7 +206,7 @@ impl Batches {
         batch.pipelines.clear();
         batch.requests.clear();
         batch.sources.clear();
-        batch.scopes.clear();
+
         (batch.extra_cost, batch.grows) = (0, false);
         (batch.input, batch.script_version, batch.recall) = (Bytes::new(), None, None);
         self.spare.push(batch);

@@ -9,13 +9,13 @@ use crate::exec::control::query::{Answer, Finish, Query};
 use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Token, address_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_member::Written;
+
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
+use kevy_replicate::ReplicaStatus;
 use kevy_replicate::psync::ReplicaReport;
 use roles::{fail_over, replica_of};
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long `REPL.WAIT` waits if it is not told.
@@ -115,38 +115,12 @@ pub(super) fn report(answers: Vec<Answer>) -> ReplicationReport {
         .unwrap_or_default()
 }
 
-/// A replica, over all of its connections. Only a reader of the shards' views has several.
-pub(super) struct Together {
-    /// Where it is, and the port of its clients.
-    pub(super) address: (String, u16),
-    /// That of its connection which is least far.
-    pub(super) state: &'static str,
-    /// The last entry that it has applied.
-    pub(super) offset: u64,
-    /// For how long it has said nothing.
-    pub(super) lag: Duration,
-}
-
-/// The connected replicas, by name.
-pub(super) fn replicas_together(report: &ReplicationReport) -> BTreeMap<String, Together> {
-    let mut together: BTreeMap<String, Together> = BTreeMap::new();
+/// The connected replicas, in the order of their names.
+pub(super) fn connected_replicas(
+    report: &ReplicationReport,
+) -> impl Iterator<Item = &ReplicaStatus> {
     let replicas = report.replicas.iter();
-    for replica in replicas.filter(|replica| !replica.peer.is_empty()) {
-        let known = together
-            .entry(replica.id.clone())
-            .or_insert_with(|| Together {
-                address: address_of(replica),
-                state: replica.state,
-                offset: replica.offset,
-                lag: Duration::ZERO,
-            });
-        known.offset = known.offset.min(replica.offset);
-        known.lag = known.lag.max(replica.lag.unwrap_or_default());
-        if replica.state != "online" {
-            known.state = replica.state;
-        }
-    }
-    together
+    replicas.filter(|replica| !replica.peer.is_empty())
 }
 
 /// `CLIENT KILL TYPE replica | master`.
@@ -156,7 +130,7 @@ pub(super) fn cut_links(side: Side) -> Outcome {
         let is_linked =
             matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
         let count = match side {
-            Side::Replicas => replicas_together(&report).len() + shard.redis_replicas().len(),
+            Side::Replicas => connected_replicas(&report).count() + shard.redis_replicas().len(),
             Side::Primary => is_linked.into(),
         };
         if count > 0 {
@@ -192,9 +166,8 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 reply.integer(offset.cast_signed());
             }
             Standing::Alone | Standing::Primary => {
-                let of_kevy = replicas_together(&report)
-                    .into_values()
-                    .map(|of| (of.address, of.offset));
+                let of_kevy = connected_replicas(&report)
+                    .map(|replica| (address_of(replica), replica.offset));
                 let of_redis = shard
                     .redis_replicas()
                     .into_iter()
@@ -248,41 +221,33 @@ fn wait(
         ));
     }
     // Within `EXEC` the session waits already: what is known here is all there is to say.
-    let written = written_by(shard, session);
+
     if session.state == State::Blocked {
-        let count = shard.good_replicas() + followers_with(shard, &written, false);
+        let count = shard.good_replicas() + current_followers(shard, session);
         Encoder::new(reply, session.client.version).length(count);
         return Ok(Outcome::Replied);
     }
     let Ok(replicas @ 1..) = usize::try_from(replicas) else {
-        return Ok(count_at_least(0, written, None));
+        return Ok(count_at_least(0, None));
     };
     let until = until(shard, timeout);
-    Ok(count_at_least(replicas, written, until))
+    Ok(count_at_least(replicas, until))
 }
 
-/// How far the scopes that a session has written are now; nothing on a node without scopes.
-fn written_by(shard: &Shard, session: &Session) -> Written {
-    let mut scopes = session.written_scopes;
-    scopes.add(session.dependencies.scopes());
-    let feeds = shard.stores.feeds();
-    feeds.map_or_else(Written::default, |feeds| {
-        feeds.ends(|scope| scopes.contains(scope))
+/// How many followers have all that is logged of the scopes that a session has written.
+fn current_followers(shard: &Shard, session: &Session) -> usize {
+    let (feeds, scopes) = (shard.stores.feeds(), session.all_written_scopes());
+    feeds.map_or(0, |feeds| {
+        feeds.followers_with(&feeds.ends(|scope| scopes.contains(scope)), false)
     })
 }
 
-fn followers_with(shard: &Shard, written: &Written, durably: bool) -> usize {
-    let feeds = shard.stores.feeds();
-    feeds.map_or(0, |feeds| feeds.followers_with(written, durably))
-}
-
-fn count_at_least(replicas: usize, written: Written, until: Option<Instant>) -> Outcome {
-    let question = Box::new((ReplicaQuestion::Applied(replicas), written.clone()));
-    let finish = Finish::new(move |shard, _, answers, reply| {
-        let replicas: usize = answers.into_iter().map(|having| having.keys().len()).sum();
-        reply.length(replicas + followers_with(shard, &written, false));
+fn count_at_least(replicas: usize, until: Option<Instant>) -> Outcome {
+    let question = Box::new(ReplicaQuestion::Applied(replicas));
+    let finish = Finish::new(|_, _, answers, reply| {
+        reply.length(answers.into_iter().flat_map(Answer::counts).sum());
     });
-    Outcome::Ask(Query::AwaitFollowers(question, until), finish)
+    Outcome::Ask(Query::AwaitReplicas(question, until), finish)
 }
 
 /// `WAITAOF numlocal numreplicas timeout`.
@@ -322,17 +287,17 @@ fn wait_for_log(
         reply.integer(0);
         return Ok(Outcome::Replied);
     }
-    let written = written_by(shard, session);
-    let question = Box::new((ReplicaQuestion::Durable { here, replicas }, written.clone()));
-    let finish = Finish::new(move |shard, _, answers, reply| {
+
+    let question = Box::new(ReplicaQuestion::Durable { here, replicas });
+    let finish = Finish::new(|_, _, answers, reply| {
         let counts: Vec<usize> = answers.into_iter().flat_map(Answer::counts).collect();
         let count = |at: usize| counts.get(at).copied().unwrap_or(0);
         reply.array(2);
         reply.length(count(0));
-        reply.length(count(1) + followers_with(shard, &written, true));
+        reply.length(count(1));
     });
     Ok(Outcome::Ask(
-        Query::AwaitFollowers(question, until(shard, timeout)),
+        Query::AwaitReplicas(question, until(shard, timeout)),
         finish,
     ))
 }
