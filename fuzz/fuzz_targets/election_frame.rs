@@ -7,112 +7,106 @@
 #![no_main]
 
 mod pieces;
+mod wire;
 
-use bytes::BytesMut;
-use kevy_elect::{Config, Election, Membership, Memory, Mutation, Timing};
-use kevy_proto::election::{
-    Announcement, Ballot, Envelope, FrameFault, Message, NodeId, Positions, decode_frame,
-    encode_frame,
+use bytes::{Bytes, BytesMut};
+use kevy_elect::group::{Config, Domain, Duty, Group, Peers};
+use kevy_elect::{Mutation, Timing};
+use kevy_proto::domain::{
+    self, Frame, FrameFault, Heartbeat, MAX_CONTROL_BYTES, Placement, Position, Wire,
 };
-use kevy_proto::replication::Epoch;
+use kevy_proto::election::{Ballot, NodeId, Vote};
 use kevy_proto::time::Instant;
 use libfuzzer_sys::fuzz_target;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use std::alloc::System;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// A position takes as much as it is long.
-const GROWTH: usize = 2;
+/// A region without an in-sync set comes of two bytes, and takes a few hundred in a vector that may have doubled.
+const GROWTH: usize = 400;
 const CONSTANT_BYTES: usize = 64 * 1024;
 
 fuzz_target!(|data: &[u8]| {
-    ballot(data);
-    let Some((input, ends)) = pieces::cut(data) else {
-        return;
-    };
-    let whole = envelopes(input, &[input.len()]);
-    assert_eq!(envelopes(input, &ends), whole);
-    member(&whole.0);
-});
-
-/// A ballot that can be read is written as it was.
-fn ballot(data: &[u8]) {
     if let Ok(ballot) = Ballot::decode(data) {
         assert_eq!(Ballot::decode(ballot.encode().as_bytes()), Ok(ballot));
     }
-}
+    let Some((input, ends)) = pieces::cut(data) else {
+        return;
+    };
+    assert_eq!(frames(input, &ends), frames(input, &[input.len()]));
+    let (input, region) = (Bytes::copy_from_slice(input), Region::new(ALLOCATOR));
+    Frame::from_bytes(input.clone());
+    assert!(region.change().bytes_allocated <= GROWTH * input.len() + CONSTANT_BYTES);
+    member(input.clone(), &[""], Some(1));
+    member(input, &["", "p:"], None);
+});
 
-/// What is read; and each comes back when it is written.
-fn envelopes(input: &[u8], ends: &[usize]) -> (Vec<Envelope>, Option<FrameFault>) {
-    let (mut start, mut found) = (0, Vec::new());
-    for end in ends {
-        loop {
-            let buffer = &input[start..*end];
-            let region = Region::new(ALLOCATOR);
-            let outcome = decode_frame(buffer);
-            let allocated = region.change().bytes_allocated;
-            assert!(allocated <= GROWTH * buffer.len() + CONSTANT_BYTES);
+fn frames(input: &[u8], ends: &[usize]) -> (Vec<Frame>, Option<FrameFault>) {
+    let (mut start, mut buffer, mut found) = (0, BytesMut::new(), Vec::new());
+    for &end in ends {
+        buffer.extend_from_slice(&input[std::mem::replace(&mut start, end)..end]);
+        while let Some(outcome) = Frame::decode(&mut buffer, MAX_CONTROL_BYTES).transpose() {
             match outcome {
+                Ok(frame) => found.push(frame),
                 Err(fault) => return (found, Some(fault)),
-                Ok(None) => break,
-                Ok(Some((envelope, length))) => {
-                    let mut out = BytesMut::new();
-                    encode_frame(&envelope, &mut out);
-                    assert_eq!(decode_frame(&out), Ok(Some((envelope.clone(), out.len()))));
-                    if let Some(announcement) = Announcement::decode(&buffer[..length]) {
-                        out.clear();
-                        announcement.encode(&envelope, &mut out);
-                        assert_eq!(Announcement::decode(&out), Some(announcement));
-                    }
-                    found.push(envelope);
-                    start += length;
-                }
             }
         }
     }
     (found, None)
 }
 
-/// What a member makes of it, if all of it is said by members to it, one a second.
-fn member(envelopes: &[Envelope]) {
-    let id = |name: &str| NodeId::new(name).expect("a name");
-    let table = Membership::parse(id("b"), "a@h:1,b@h:2,c@h:3").expect("a table");
-    let checksum = table.checksum();
+/// The input is a member's stored ballots, and then one heartbeat a second from the other two in turn.
+fn member(mut input: Bytes, stems: &[&str], stream_port: Option<u16>) {
+    let members = ["a", "b", "c"].map(|name| NodeId::new(name).expect("a name"));
     let config = Config {
-        membership: table,
+        members: members.into(),
+        own: 2,
+        stems: stems.iter().map(|stem| (*stem).into()).collect(),
+        stream_port,
         timing: Timing::default(),
-        shards: 1,
-        stream_port: None,
         mutation: Mutation::None,
     };
-    let memory = Memory::Ballot(Ballot::default());
-    let mut now = Instant::from_nanos(0);
-    let mut election = Election::new(config, memory, Positions::empty(1), 7, now);
-    let (mut votes, mut epoch) = (BTreeMap::new(), Epoch(0));
-    for (at, envelope) in envelopes.iter().enumerate() {
+    let stored: Vec<domain::Ballot> = wire::take(&mut input).unwrap_or_default();
+    let mut now = Instant::default();
+    let mut group = Group::new(config, &stored, 0, now);
+    for (at, heartbeat) in std::iter::from_fn(|| wire::take::<Heartbeat>(&mut input)).enumerate() {
         now = now + Duration::from_secs(1);
-        let envelope = Envelope {
-            from: if at % 2 == 0 { id("a") } else { id("c") },
-            to: id("b"),
-            table: checksum,
-            message: envelope.message.clone(),
+        group.handle_heartbeat(
+            &Heartbeat {
+                from: members[at % 2],
+                ..heartbeat
+            },
+            now,
+        );
+        group.advance(u64::MAX, now);
+        (0..stems.len()).for_each(|index| serve(group.domain_mut(index)));
+        while group.poll_heartbeat().is_some() {}
+        assert!(group.deadline() > now);
+    }
+}
+
+/// A host for which everything succeeds at once.
+fn serve((domain, peers): (&mut Domain, &Peers)) {
+    domain.local_mut().wishes.priority = Some(0);
+    if domain.duty() == Duty::Ready {
+        domain.begin_opening();
+        let start = Position {
+            term: domain.term(),
+            ..Position::default()
         };
-        election.handle_message(&envelope, now);
-        election.handle_timeout(at as u64, now);
-        while election.poll_effect().is_some() {}
-        let ballot = *election.ballot().expect("it has one");
-        election.handle_persisted(&ballot, Positions::empty(1), now);
-        while election.poll_effect().is_some() {}
-        assert!(election.epoch() >= epoch);
-        epoch = election.epoch();
-        while let Some(said) = election.poll_message(now) {
-            if let Message::Accept(accept) = &said.message {
-                assert_eq!(*votes.entry(accept.epoch).or_insert(said.to), said.to);
-            }
-        }
+        domain.open(peers, start, Vec::new(), Placement::default());
+    } else if domain.may_propose() && peers.config().stream_port.is_none() {
+        domain.propose(Vec::new(), Position::default());
+    }
+    if let Some(new) = domain.unsaved().cloned() {
+        // No later term can settle a conflict in the last one.
+        let old = domain
+            .durable()
+            .filter(|old| old.term == new.term && old.term < u64::MAX);
+        assert!(old.is_none_or(|old| old.vote == new.vote || old.vote == Vote::None));
+        domain.handle_stored(new);
     }
 }

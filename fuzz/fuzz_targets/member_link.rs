@@ -1,21 +1,30 @@
-//! What a member with scopes reads from a connection to another member: never a panic, and no key outside the scope changes.
-//! The first byte chooses whether the rest comes from a stranger, or from the writer of a scope that the member follows.
+//! What a member with scopes reads from its connections, from `scopes.meta` and from the notes in its log: never a panic, and a
+//! writer's stream changes no key outside its scope.
+//!
+//! The first byte chooses whether frames come over an accepted connection or from the writer of a scope that the member follows, and
+//! whether a state and notes precede them.
 
 #![no_main]
+
+mod wire;
 
 use bytes::{Bytes, BytesMut};
 use kevy_elect::Membership;
 use kevy_engine::keyspace::{Expiry, ForeignKeys};
 use kevy_engine::{Effects, Keyspace};
-use kevy_member::{Action, Feeds, LinkId, Member, MemberConfig, Policy, Router, Stores};
-use kevy_proto::election::NodeId;
-use kevy_proto::scope::{
-    Beat, BeatEnvelope, CopyStatus, Heartbeat, LINK_PREAMBLE, LinkFrame, Prefix, ScopeMemory,
-    ScopeState, Standing, Term, Word, decode_link_frame,
+use kevy_log::DiskAction;
+use kevy_member::group::{Feeds, Host, Member, Recovered};
+use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
+use kevy_proto::domain::{
+    Ballot, Copies, Copy, Frame, Heartbeat, Note, PREAMBLE, Position, Regions, Resignation,
+    RoleName, State, Status, Wishes,
 };
+use kevy_proto::election::NodeId;
+use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use kevy_proto::time::{Instant, Now, UnixMillis};
-use kevy_scope::{Duties, Handback, Memory, Mutation, ScopeTable, Timing};
+use kevy_scope::{Duties, Handback, Mutation, ScopeTable, Timing};
 use libfuzzer_sys::fuzz_target;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,54 +40,84 @@ const POLICY: Policy = Policy {
     backlog_bytes: 1 << 20,
 };
 const TURNS: usize = 64;
+const STEMS: [&str; 3] = ["", "p:", "q:"];
 
 fuzz_target!(|data: &[u8]| {
-    if let Ok(state) = ScopeState::decode(data)
-        && !state.copies.is_empty()
-    {
-        assert_eq!(ScopeState::decode(state.encode().as_bytes()), Ok(state));
-    }
     let Some((choice, bytes)) = data.split_first() else {
         return;
     };
-    let mut input = BytesMut::from(bytes);
-    while let Ok(Some(frame)) = decode_link_frame(&mut input, true) {
-        assert_eq!(
-            decode_link_frame(&mut encoded(&frame), true),
-            Ok(Some(frame))
-        );
+    let (mut input, mut recovered) = (Bytes::copy_from_slice(bytes), Recovered::default());
+    let file = state_file(*choice, &mut input, &mut recovered);
+    let ((mut member, checksum), mut store) = (member(recovered), Store::new());
+    let mut files = Files::from([(SCOPE_MEMORY_FILE.into(), file)]);
+    run(&mut member, &mut store, &mut files);
+    let mut link = member.handle_accepted(NOW.monotonic);
+    member.handle_bytes(link, &PREAMBLE, NOW.monotonic);
+    if choice & 1 == 1 {
+        member.handle_bytes(link, &encoded(&heartbeat(checksum)), NOW.monotonic);
+        let links = run(&mut member, &mut store, &mut files);
+        assert!(choice & 6 != 0 || !links.is_empty(), "it subscribes");
+        link = links.last().copied().unwrap_or(link);
     }
-    let (mut member, checksum) = member();
-    let mut store = Store::new();
-    let stranger = member.handle_accepted(NOW.monotonic);
-    member.handle_bytes(stranger, &LINK_PREAMBLE, NOW.monotonic);
-    let link = if choice & 1 == 0 {
-        stranger
-    } else {
-        member.handle_bytes(stranger, &encoded(&heartbeat(checksum)), NOW.monotonic);
-        *run(&mut member, &mut store).last().expect("it subscribes")
-    };
-    member.handle_bytes(link, bytes, NOW.monotonic);
-    run(&mut member, &mut store);
-    let others = store
-        .0
-        .iter()
-        .filter(|entry| !entry.key().starts_with(b"p:"));
-    assert!(others.map(|entry| entry.key()).eq([b"q:own"]));
+    while let Some(mut frame) = wire::take::<Frame>(&mut input) {
+        if let Frame::Heartbeat(heartbeat, _) = &mut frame {
+            (heartbeat.from, heartbeat.to, heartbeat.table) = (id("a"), id("b"), checksum);
+        }
+        member.handle_bytes(link, &encoded(&frame), NOW.monotonic);
+        run(&mut member, &mut store, &mut files);
+    }
+    member.handle_bytes(link, &input, NOW.monotonic);
+    run(&mut member, &mut store, &mut files);
+    let keys = store.0.iter().map(|entry| entry.key());
+    assert!(choice & 7 != 1 || keys.filter(|key| !key.starts_with(b"p:")).eq([b"q:own"]));
 });
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// `scopes.meta`: the input as a sealed text of any format, the input as a state, or that of a follower.
+fn state_file(choice: u8, input: &mut Bytes, recovered: &mut Recovered) -> Vec<u8> {
+    if choice & 4 != 0 {
+        let seal = format!("crc32c {:08x}\n", kevy_proto::log::checksum(input));
+        return [&input[..], seal.as_bytes()].concat();
+    }
+    let mut state = State {
+        node: id("b"),
+        ballots: STEMS.map(ballot).into(),
+        wanted_back: Vec::new(),
+        saved: Vec::new(),
+    };
+    if choice & 2 != 0
+        && let Some((stored, notes)) = wire::take::<(State, Vec<Note>)>(input)
+    {
+        let copies = recovered.copies.insert(Copies::default());
+        notes.iter().for_each(|note| copies.apply(note));
+        state = stored;
+    }
+    let file = state.encode().into_bytes();
+    assert_eq!(State::decode(&file), Some(state));
+    file
+}
+
+fn ballot(stem: &str) -> Ballot {
+    Ballot {
+        term: 1,
+        is_trusted: true,
+        ..Ballot::lost(&stem.into())
+    }
+}
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).expect("a name")
 }
 
-fn encoded(frame: &LinkFrame) -> BytesMut {
+fn encoded(frame: &Frame) -> BytesMut {
     let mut out = BytesMut::new();
     frame.encode(&mut out);
     out
 }
 
 /// The fallback `b`, and the checksum of its members.
-fn member() -> (Member, u32) {
+fn member(recovered: Recovered) -> (Member, u32) {
     let members = Membership::parse(id("b"), "a@a:1:2,b@b:1:2,c@c:1:2").expect("members");
     let table = ScopeTable::parse("p:=a|b,q:=b", &["a", "b", "c"].map(id));
     let checksum = members.checksum();
@@ -94,48 +133,80 @@ fn member() -> (Member, u32) {
         has_disk: true,
         mutation: Mutation::None,
     };
-    let memory = Memory::Known(ScopeMemory::empty(id("b")));
-    let member = Member::new((router, feeds), (config, POLICY), memory, 7, NOW.monotonic);
-    let mut member = member.with_group_id();
-    member.poll_disk(NOW.monotonic).expect("it reads its id");
-    member.handle_disk(&Ok(Bytes::new()), NOW.monotonic);
+    let member = Member::new(
+        (router, feeds),
+        (config, POLICY),
+        recovered,
+        7,
+        NOW.monotonic,
+    );
     (member, checksum)
 }
 
 /// `a` says that it writes `p:`.
-fn heartbeat(table: u32) -> LinkFrame {
-    let word = Word {
-        prefix: Prefix::new("p:").expect("a prefix"),
-        term: Term(0),
-        holder: id("a"),
-        given: None,
-        data: Some(Term(0)),
-        standing: Standing::Won,
-        moving: None,
-    };
-    let beat = Beat {
-        round: 1,
-        echo: None,
-        blank: false,
-        words: vec![word],
-    };
-    let (from, to) = (id("a"), id("b"));
-    LinkFrame::Heartbeat(Heartbeat {
-        envelope: BeatEnvelope {
-            from,
-            to,
-            table,
-            beat,
+fn heartbeat(table: u32) -> Frame {
+    let position = Some(Position {
+        term: 1,
+        offset: 1,
+        branch: 1,
+    });
+    let status = |stem| Status {
+        ballot: ballot(stem),
+        role: if stem == "p:" {
+            RoleName::Writer
+        } else {
+            RoleName::Follower
         },
-        copies: vec![CopyStatus {
-            is_serving: true,
-            ..CopyStatus::default()
-        }],
-    })
+        promise: None,
+        is_free: false,
+        resignation: Resignation::default(),
+        copies: Regions::uniform(
+            &stem.into(),
+            Copy {
+                position,
+                ..Copy::default()
+            },
+        ),
+        wishes: Wishes::default(),
+    };
+    Frame::Heartbeat(
+        Heartbeat {
+            from: id("a"),
+            to: id("b"),
+            table,
+            round: 1,
+            echo: None,
+            is_sick: false,
+            stream_port: None,
+            domains: STEMS.map(status).into(),
+        },
+        Box::default(),
+    )
+}
+
+/// Only what the member reads back has to be kept.
+fn perform(file: &mut Vec<u8>, action: DiskAction) -> Bytes {
+    match action {
+        DiskAction::Read { offset, length } => {
+            return file
+                .iter()
+                .skip(offset as usize)
+                .take(length)
+                .copied()
+                .collect();
+        }
+        DiskAction::Replace(bytes) => *file = bytes.into(),
+        DiskAction::Write { offset, bytes } => {
+            file.resize(offset as usize, 0);
+            file.extend(bytes);
+        }
+        _ => {}
+    }
+    Bytes::new()
 }
 
 /// A host for which everything succeeds at once. Returns the connections that were asked for.
-fn run(member: &mut Member, store: &mut Store) -> Vec<LinkId> {
+fn run(member: &mut Member, store: &mut Store, files: &mut Files) -> Vec<LinkId> {
     let mut links = Vec::new();
     for _ in 0..TURNS {
         member.drive(POLICY, NOW.monotonic);
@@ -147,8 +218,9 @@ fn run(member: &mut Member, store: &mut Store) -> Vec<LinkId> {
                 _ => {}
             }
         }
-        while member.poll_disk(NOW.monotonic).is_some() {
-            member.handle_disk(&Ok(Bytes::new()), NOW.monotonic);
+        while let Some(operation) = member.poll_disk(NOW.monotonic, None) {
+            let file = files.entry(operation.file.to_string()).or_default();
+            member.handle_disk(&Ok(perform(file, operation.action)), NOW.monotonic);
         }
         member.work(store, true, NOW);
         member.check();
@@ -193,5 +265,17 @@ impl Stores for Store {
 
     fn has_room(&mut self) -> bool {
         true
+    }
+}
+
+impl Host for Store {
+    fn log_commits(&mut self) -> bool {
+        true
+    }
+
+    fn log_note(&mut self, _: &Note) {}
+
+    fn log_record(&mut self, _: &Note, _: &Bytes) -> Option<u64> {
+        None
     }
 }

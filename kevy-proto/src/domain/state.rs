@@ -146,3 +146,64 @@ impl State {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Placement, Position, Shape};
+    use super::*;
+    use alloc::vec;
+
+    const FILE: &[u8] = include_bytes!("../../../tests/data/scopes-format-3/scopes.meta");
+
+    #[test]
+    fn the_sample_of_format_3_is_read_and_written_back() {
+        let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
+        let at = |offset| Position {
+            term: 3,
+            offset,
+            branch: 77,
+        };
+        let set = InSync {
+            start: at(20),
+            version: 2,
+            writer: b,
+            followers: vec![(c, at(25))],
+            end: at(300),
+            shape: Shape(9),
+            placement: Placement {
+                configured: Some(a),
+                is_takeover: true,
+            },
+        };
+        let ballot = Ballot {
+            term: 3,
+            vote: Vote::For(b),
+            is_trusted: true,
+            in_sync: Regions::uniform(&"bill:".into(), Some(set)),
+        };
+        let state = State {
+            node: a,
+            ballots: vec![Ballot::lost(&"".into()), ballot],
+            wanted_back: vec!["bill:".into()],
+            saved: vec![SavedKeys {
+                number: 4,
+                keys: 5,
+                bytes: 120,
+            }],
+        };
+        assert_eq!(state.encode().as_bytes(), FILE);
+        assert_eq!(State::decode(FILE), Some(state));
+    }
+
+    #[test]
+    fn any_damage_is_noticed() {
+        for at in 0..FILE.len() {
+            let mut changed = FILE.to_vec();
+            changed[at] ^= 1;
+            assert_eq!(
+                (State::decode(&changed), State::decode(&FILE[..at])),
+                (None, None)
+            );
+        }
+    }
+}

@@ -50,11 +50,7 @@ pub(crate) struct Site {
 
 /// What happened to a member; takes no part in comparing states.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Marks(pub(crate) BTreeMap<&'static str, u64>, pub(crate) Quiet);
-
-/// Whether nothing is noted: a model has no use for it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Quiet(pub(crate) bool);
+pub(crate) struct Marks(pub(crate) BTreeMap<&'static str, u64>);
 
 impl std::hash::Hash for Marks {
     fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
@@ -135,9 +131,7 @@ impl Site {
     }
 
     fn mark(&mut self, what: &'static str) {
-        if self.marks.1 == Quiet(false) {
-            *self.marks.0.entry(what).or_default() += 1;
-        }
+        *self.marks.0.entry(what).or_default() += 1;
     }
 }
 
