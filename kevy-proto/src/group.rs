@@ -2,7 +2,9 @@
 //! addresses are reused.
 //!
 //! ```text
-//! kevy group 1
+//! kevy group 2
+//! node a                        whose directory this is
+//! redis 10.0.0.9:6379           only while the group follows a Redis
 //! id 5b0222de224aa79afe7f92b5dd531cee
 //! version 4                     how often its members have changed
 //! members a,b,c
@@ -10,6 +12,8 @@
 //! peers a@10.0.0.1:6204:6004,…  the addresses with which this member last ran
 //! crc32c 1b2c3d4e               of all lines before
 //! ```
+//!
+//! Format 1 has neither `node` nor `redis`.
 
 use crate::election::NodeId;
 use crate::number::parse_digits;
@@ -26,7 +30,6 @@ pub const MAX_GROUP_FILE_BYTES: usize = 16 * 1024;
 
 /// The most names that are read; a table has fewer.
 const MAX_NAMES: usize = 32;
-const TITLE: &str = "kevy group 1";
 
 /// Random, and drawn once for a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,29 +132,58 @@ pub struct GroupFile {
     pub list: MemberList,
     /// Their addresses, as in the setting `peers`. A member that is being removed is reached there.
     pub peers: String,
+    /// The member whose directory this is. Without one, the file has format 1.
+    #[doc(hidden)]
+    pub node: Option<NodeId>,
+    /// `host:port` of the Redis that the group follows.
+    #[doc(hidden)]
+    pub redis: Option<String>,
 }
 
 impl GroupFile {
     /// `peers` is one line.
     pub fn new(id: GroupId, list: MemberList, peers: String) -> Self {
-        Self { id, list, peers }
+        Self {
+            id,
+            list,
+            peers,
+            node: None,
+            redis: None,
+        }
     }
 
     /// The file's text.
     pub fn encode(&self) -> String {
         let (id, list, peers) = (self.id, self.list.encode(), &self.peers);
-        seal(&format!("{TITLE}\nid {id}\n{list}peers {peers}\n"))
+        let head = match (self.node, &self.redis) {
+            (None, _) => "1".into(),
+            (Some(node), None) => format!("2\nnode {node}"),
+            (Some(node), Some(redis)) => format!("2\nnode {node}\nredis {redis}"),
+        };
+        seal(&format!(
+            "kevy group {head}\nid {id}\n{list}peers {peers}\n"
+        ))
     }
 
     /// Reads that text; none if it is damaged or of another format.
     pub fn decode(file: &[u8]) -> Option<Self> {
-        let text = unseal(file, MAX_GROUP_FILE_BYTES)?.strip_prefix(TITLE)?;
-        let (id, rest) = text.strip_prefix("\nid ")?.split_once('\n')?;
+        let text = unseal(file, MAX_GROUP_FILE_BYTES)?.strip_prefix("kevy group ")?;
+        let (head, rest) = text.split_once("\nid ")?;
+        let (head, redis) = head
+            .split_once("\nredis ")
+            .map_or((head, None), |(head, redis)| (head, Some(redis.into())));
+        let node = match head {
+            "1" if redis.is_none() => None,
+            _ => Some(NodeId::new(head.strip_prefix("2\nnode ")?).ok()?),
+        };
+        let (id, rest) = rest.split_once('\n')?;
         let (list, peers) = rest.split_once("\npeers ")?;
         Some(Self {
             id: GroupId::parse(id.as_bytes())?,
             list: MemberList::decode(list)?,
             peers: peers.strip_suffix('\n')?.into(),
+            node,
+            redis,
         })
     }
 }
@@ -252,6 +284,17 @@ mod tests {
             assert_eq!(GroupFile::decode(&changed), None);
             assert_eq!(GroupFile::decode(&file[..at]), None);
         }
+    }
+
+    #[test]
+    fn format_2_names_its_member_and_the_followed_redis() {
+        let file = include_bytes!("../../tests/data/group-2/group.meta");
+        let known = GroupFile::decode(file).unwrap();
+        assert_eq!(
+            (known.node, known.redis.as_deref()),
+            (NodeId::new("a").ok(), Some("10.0.0.9:6379"))
+        );
+        assert_eq!(known.encode().as_bytes(), file);
     }
 
     #[test]

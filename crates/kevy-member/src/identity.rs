@@ -1,6 +1,10 @@
 //! How the members of a group, with or without scopes, agree on its id and keep other groups out (decision 0022), and keep
 //! the list of its members (decision 0023).
 
+mod report;
+#[cfg(test)]
+mod tests;
+
 use kevy_elect::{Change, Membership, Mutation, Reconfiguration};
 use kevy_log::{Disk, DiskAction, DiskOperation, DiskResult, DiskTask, SmallFile, SmallFileEvent};
 use kevy_proto::election::{Announcement, NodeId};
@@ -48,6 +52,9 @@ pub struct Identity {
     writing: Option<MemberList>,
     /// The table and a member of the list that it lacks, once another member has told its address.
     extended: Option<Membership>,
+    /// Whose directory the file says this is.
+    owner: NodeId,
+    redis: Option<String>,
     /// The last member of another group that was heard, and when.
     stranger: Option<(NodeId, Instant)>,
     /// When the file was last rewritten to test the disk, until that has succeeded.
@@ -92,6 +99,8 @@ impl Identity {
         let (mut rng, mut file) = (Rng::from_seed(entropy), SmallFile::default());
         file.read(GROUP_FILE, MAX_GROUP_FILE_BYTES);
         Self {
+            owner: membership.own().id,
+            redis: None,
             peers: vec![Peer::default(); membership.members().len()],
             members: Reconfiguration::new(membership.clone(), None, down_after, Instant::default()),
             membership,
@@ -118,6 +127,28 @@ impl Identity {
     #[must_use]
     pub fn with_mutation(self, mutation: Mutation) -> Self {
         Self { mutation, ..self }
+    }
+
+    /// Sets whose directory this is. A member that runs on another's leaves that name until its copy counts.
+    #[doc(hidden)]
+    pub fn set_owner(&mut self, owner: NodeId) {
+        (self.owner, self.saved) = (owner, None);
+        self.save();
+    }
+
+    /// The address of the Redis that the group follows.
+    #[doc(hidden)]
+    pub fn redis(&self) -> Option<&str> {
+        self.redis.as_deref()
+    }
+
+    /// Stores and announces that address.
+    #[doc(hidden)]
+    pub fn set_redis(&mut self, address: Option<String>) {
+        if self.redis != address {
+            (self.redis, self.saved) = (address, None);
+            self.save();
+        }
     }
 
     /// Who the members are.
@@ -157,6 +188,7 @@ impl Identity {
         let (mut hello, peer) = (Hello::default(), &self.peers[to]);
         (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
         (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
+        own.redis.clone_from(&self.redis);
         own.missing_peer = self.members.missing_from(to).map(ToString::to_string);
         // A removed member is told so while it runs. Its address may be another's afterwards.
         let is_gone = self.members.is_removed(&self.membership.members()[to].id)
@@ -312,7 +344,9 @@ impl Identity {
         let (list, table) = (self.members.list(), table.members().iter());
         let listed = table.filter(|of| list.members.contains(&of.id) || list.next.contains(&of.id));
         let peers: Vec<_> = listed.map(ToString::to_string).collect();
-        Some(GroupFile::new(group, list.clone(), peers.join(",")))
+        let mut file = GroupFile::new(group, list.clone(), peers.join(","));
+        (file.node, file.redis) = (Some(self.owner), self.redis.clone());
+        Some(file)
     }
 
     /// Whether [`Identity::drive`] is due: now and then, and when the list has changed.
@@ -427,150 +461,12 @@ impl Identity {
             self.begin(State::Unknown, None, now);
             return self.draw_if_due(now);
         };
+        self.redis.clone_from(&file.redis);
         self.begin(State::Known(file.id), Some(file.list.clone()), now);
         // Otherwise it is written again, with the addresses of this run.
         if self.contents().as_ref() == Some(&file) {
             self.members.handle_stored(&file.list, now);
             self.saved = Some(file.list);
         }
-    }
-
-    /// The fields of `INFO replication`.
-    pub fn info(&self, now: Instant) -> [(&'static str, String); 5] {
-        let stranger = self.stranger.filter(|(_, at)| now < *at + SHOWN_FOR);
-        let members = self
-            .group()
-            .map(|_| join_names(&self.members.list().members));
-        let (change, names) = match self.members.change(now) {
-            _ if self.group().is_none() => ("", Vec::new()),
-            Change::Pending(names) => ("pending", names),
-            Change::Conflict(names) => ("conflict", names),
-            Change::Refused => ("refused", Vec::new()),
-            Change::None | _ => ("none", Vec::new()),
-        };
-        [
-            ("group_members", members.unwrap_or_default()),
-            ("group_change", change.into()),
-            ("group_change_awaits", join_names(&names)),
-            (
-                "group_id",
-                self.group().map(|id| id.to_string()).unwrap_or_default(),
-            ),
-            (
-                "group_stranger",
-                stranger
-                    .map(|(name, _)| name.to_string())
-                    .unwrap_or_default(),
-            ),
-        ]
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use bytes::Bytes;
-    use kevy_log::DiskAction;
-
-    const NOW: Instant = Instant { nanos: 0 };
-
-    struct Site {
-        identity: Identity,
-        file: Bytes,
-    }
-
-    impl Site {
-        fn start(index: usize, file: Bytes, entropy: u64) -> Self {
-            let membership = Membership::parse(
-                NodeId::new(["a", "b", "c"][index]).unwrap(),
-                "a@h:1,b@h:2,c@h:3",
-            );
-            let identity = Identity::new(membership.unwrap(), SHOWN_FOR, entropy);
-            assert_eq!(
-                identity.announce(0, &mut Announcement::default(), NOW),
-                None
-            );
-            let mut site = Self { identity, file };
-            site.run_disk();
-            site
-        }
-
-        fn run_disk(&mut self) {
-            if let Some(operation) = self.identity.poll_disk(DiskTask::Ballot, NOW) {
-                if let DiskAction::Replace(bytes) = operation.action {
-                    self.file = bytes;
-                }
-                self.identity.handle_disk(&Ok(self.file.clone()), NOW);
-            }
-        }
-
-        fn hello(&self, to: usize) -> Announcement {
-            let mut own = Announcement::default();
-            self.identity.announce(to, &mut own, NOW);
-            own
-        }
-
-        fn hear(&mut self, from: usize, hello: &Announcement) -> bool {
-            let table = &self.identity.membership;
-            let parties = (table.members()[from].id, table.own().id, table.checksum());
-            self.identity.admit(parties, hello, NOW)
-        }
-    }
-
-    fn new_group(entropy: u64) -> [Site; 3] {
-        [0, 1, 2].map(|index| Site::start(index, Bytes::new(), entropy * 3 + index as u64))
-    }
-
-    fn settle(sites: &mut [Site]) {
-        for step in 0..40 {
-            let (from, to) = (step % sites.len(), step / sites.len() % sites.len());
-            let hello = sites[from].hello(to);
-            sites[to].hear(from, &hello);
-            sites[to].run_disk();
-        }
-    }
-
-    #[test]
-    fn crashes_never_leave_two_ids() {
-        for seed in 0..200 {
-            let (mut rng, mut sites) = (Rng::from_seed(seed), new_group(seed));
-            for _ in 0..100 {
-                let [from, to] = [0; 2].map(|_| rng.below(3) as usize);
-                let hello = sites[from].hello(to);
-                match rng.below(10) {
-                    0 => sites[to] = Site::start(to, sites[to].file.clone(), rng.next_u64()),
-                    1 => sites[to].run_disk(),
-                    _ => _ = sites[to].hear(from, &hello),
-                }
-            }
-            settle(&mut sites);
-            let ids = sites.map(|site| GroupFile::decode(&site.file).unwrap().id);
-            assert_eq!(ids, [ids[0]; 3], "seed {seed}");
-        }
-    }
-
-    #[test]
-    fn an_upgrade_draws_the_id_after_its_last_member() {
-        let mut sites = new_group(1);
-        assert!(sites[0].hear(2, &Announcement::default()));
-        settle(&mut sites[..2]);
-        assert_eq!(sites[0].identity.group(), None);
-        settle(&mut sites);
-        assert!(sites[2].identity.group().is_some());
-    }
-
-    #[test]
-    fn a_member_with_or_without_its_disk_ignores_another_group() {
-        let (mut ours, mut theirs) = (new_group(1), new_group(2));
-        settle(&mut ours);
-        settle(&mut theirs);
-        let group = ours[0].identity.group();
-        assert!(!ours[0].hear(1, &theirs[1].hello(0)));
-        assert_eq!(ours[0].identity.info(NOW)[4].1, "b");
-        assert!(!ours[0].hear(1, &new_group(3)[1].hello(0)));
-        ours[0] = Site::start(0, Bytes::new(), 99);
-        assert!(!ours[0].hear(1, &theirs[1].hello(0)));
-        settle(&mut ours);
-        assert_eq!(ours[0].identity.group(), group);
     }
 }

@@ -25,6 +25,7 @@ const LIST: u8 = 39;
 const MISSING_PEER: u8 = 40;
 const SICK: u8 = 41;
 const KEEP_ALIVE: u8 = 42;
+const REDIS: u8 = 43;
 const REGION: u8 = 48;
 
 /// Where a member's clients connect, beyond what the table of members says.
@@ -55,6 +56,9 @@ pub struct Announcement {
     pub branches: Vec<HistoryId>,
     /// With scopes: the keys of which the heartbeat has no word.
     pub regions: Vec<RegionStatus>,
+    /// `host:port` of the Redis that the group follows, as far as the sender knows.
+    #[doc(hidden)]
+    pub redis: Option<String>,
 }
 
 impl Announcement {
@@ -79,6 +83,9 @@ impl Announcement {
         }
         if let Some(count) = self.cluster_shards {
             field(out, CLUSTER_SHARDS, &count.to_le_bytes());
+        }
+        if let Some(address) = &self.redis {
+            field(out, REDIS, address.as_bytes());
         }
         if self.is_sick {
             field(out, SICK, &[]);
@@ -136,6 +143,7 @@ impl Announcement {
                 CLUSTER_SHARDS => found.cluster_shards = Some(port()?),
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 KEEP_ALIVE => found.keep_alive = Some(u64::from_le_bytes(bytes.try_into().ok()?)),
+                REDIS => found.redis = host(bytes),
                 SICK => found.is_sick = true,
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),

@@ -12,6 +12,8 @@ use core::fmt;
 
 /// How many branches a history remembers. States of older ones are taken for unknown.
 pub const MAX_BRANCHES: usize = 32;
+/// The high 32 bits of the name of a branch that was begun on a group's data, outside of that group.
+const OUTSIDE_MARK: u128 = 0x534f_4c4f;
 
 /// The random name of a branch; the same for all shards of the process that began it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,6 +90,16 @@ impl History {
             epoch,
             start: offset,
         });
+    }
+
+    /// The name and the epoch for the next branch of a writer that no group has elected. Epochs cannot go back, so on a group's data
+    /// it is the name that keeps these writes from counting as the group's.
+    #[doc(hidden)]
+    pub fn next_unelected(&self, random: u128) -> (HistoryId, Epoch) {
+        match self.tip().map_or(Epoch(0), |tip| tip.epoch) {
+            Epoch(0) => (HistoryId(random), Epoch(0)),
+            epoch => (HistoryId(OUTSIDE_MARK << 96 | random << 32 >> 32), epoch),
+        }
     }
 
     /// Forgets the branches that began beyond `offset`.
@@ -181,6 +193,12 @@ impl Branch {
 }
 
 impl HistoryId {
+    /// Whether no elected primary wrote this branch, although it carries a group's epoch.
+    #[doc(hidden)]
+    pub fn is_outside_group(self) -> bool {
+        self.0 >> 96 == OUTSIDE_MARK
+    }
+
     /// Reads what `Display` writes: 32 hexadecimal digits.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let digits = text.len() == 32 && text.iter().all(u8::is_ascii_hexdigit);
@@ -230,6 +248,14 @@ impl Position {
             history: History::unknown(),
             offset: 1,
         }
+    }
+
+    /// Forgets the last runs outside of the group that wrote nothing.
+    #[doc(hidden)]
+    pub fn forget_idle_runs(&mut self) {
+        self.history
+            .branches
+            .retain(|branch| branch.start < self.offset || !branch.id.is_outside_group());
     }
 
     /// Whether it is [`Position::doubtful`], with or without entries behind it.

@@ -324,7 +324,13 @@ impl Report {
                 "Do not restart it. Check its disk and its log; the snapshot needs free space",
             );
         }
-        if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0) {
+        if let Some(address) = filled(info, "refused_redis_replica") {
+            self.add(format!("the Redis at {address} does not follow the group: {name} refuses it"), "If the primary has changed, send that Redis REPLICAOF with the new one's address. Otherwise the member's log has the reason");
+        }
+        if let Some(owner) = filled(info, "election_directory_of") {
+            self.add(format!("{name} runs on the data directory of {owner}"), "Start all members, and it catches up. If volumes are swapped, you can also stop those members and swap them back");
+        } else if info.is_set("election_needs_resync") && info.number("election_epoch") > Some(0.0)
+        {
             self.add(
                 format!("{name} has lost its copy, and does not vote"),
                 "It resyncs from the next primary. If no majority has a copy, see \"When nobody can be elected\" in docs/AVAILABILITY.md",

@@ -1,6 +1,7 @@
 //! The elected primary of a group follows a Redis.
 
 use super::*;
+use crate::operators::await_status;
 use kevy_tests::contents::fill;
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;
@@ -33,8 +34,8 @@ fn all_members_get_the_keys_and_keep_them_through_a_crash_after_the_cut_over() {
 }
 
 #[test]
-fn a_group_with_data_and_a_follower_refuse_and_a_failover_ends_the_link() {
-    let (redis, members) = (redis(&[]), Members::start(3, 2, ""));
+fn a_group_with_data_and_a_follower_refuse_and_the_link_survives_until_the_cut_over() {
+    let (redis, mut members) = (redis(&[]), Members::start(3, 2, ""));
     run_all(redis.port(), "SET from redis");
     let (primary, line) = (
         members.primary(),
@@ -59,11 +60,47 @@ fn a_group_with_data_and_a_follower_refuse_and_a_failover_ends_the_link() {
     follow(members.port(primary), redis.port());
     run_all(members.port(primary), "FAILOVER");
     let successor = members.primary_but(primary);
-    members.write(successor, "SET own 2");
+    run_all(redis.port(), "SET after failover");
+    members.await_reply(primary, "GET after", |reply| {
+        *reply == Reply::bulk("failover")
+    });
+    assert!(
+        members
+            .connect(successor)
+            .run("SET own 2")
+            .error()
+            .starts_with("READONLY")
+    );
+
+    (0..3).for_each(|index| members.kill(index));
+    run_all(redis.port(), "SET after restart; DEL from");
+    let members = members.start_all();
+    let primary = members.primary();
+    await_field(members.port(primary), "master_link_status", |status| {
+        status == "up"
+    });
+    members
+        .ports()
+        .into_iter()
+        .for_each(|member| assert_equal(redis.port(), member));
+
+    run_all(members.port(primary), "REPLICAOF NO ONE; FAILOVER");
+    members.write(members.primary_but(primary), "SET own 2");
     await_field(redis.port(), "connected_slaves", |count| count == "0");
     members.await_same();
-    assert_eq!(
-        members.connect(primary).run("GET from"),
-        Reply::bulk("redis")
+}
+
+#[test]
+fn status_names_a_redis_that_a_failover_has_left_behind() {
+    let (redis, members) = (redis(&[]), Members::start(3, 1, ""));
+    let primary = members.primary();
+    follow(redis.port(), members.port(primary));
+    run_all(members.port(primary), "FAILOVER");
+    let (port, problem) = (
+        members.port(members.primary_but(primary)),
+        format!("the Redis at 127.0.0.1:{} does not follow", redis.port()),
     );
+    await_status(port, &[], 1, &[&problem]);
+    follow(redis.port(), port);
+    await_status(port, &[], 0, &["No problems."]);
 }

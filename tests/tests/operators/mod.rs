@@ -2,6 +2,7 @@
 
 mod best_copy;
 mod bootstrap;
+mod directories;
 mod healing;
 mod identity;
 mod peers;
@@ -32,7 +33,7 @@ fn run_on(members: &Members, index: usize, words: &[&str]) -> String {
 }
 
 /// Waits until `kevy status` ends with `code` and prints all `parts`.
-fn await_status(port: u16, flags: &[&str], code: i32, parts: &[&str]) {
+pub(crate) fn await_status(port: u16, flags: &[&str], code: i32, parts: &[&str]) {
     let (address, mut last) = (format!("127.0.0.1:{port}"), None);
     let found = poll(|| {
         let ended = last.insert(run_kevy(&[&["status", &address], flags].concat(), &[]));

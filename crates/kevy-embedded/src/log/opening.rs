@@ -84,6 +84,7 @@ pub(crate) fn open(
     let mut journal = Journal::resume(files, policy(config.appendfsync), &loader, now.monotonic);
     drain(&mut disk, &mut journal, clock)?;
     journal.settle_earlier_runs(now.monotonic, time_of_frame(now));
+    leave_group(&mut journal, &loader, now);
     let log = Log {
         directory: directory.to_owned(),
         clock,
@@ -118,6 +119,19 @@ fn unusable(fault: DirectoryFault) -> KevyError {
     } else {
         fault.to_string()
     })
+}
+
+/// If the directory is that of a server in a group, this store's writes must not count as those of its primary.
+fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) {
+    let Some(mut position) = loader.replicated().cloned() else {
+        return;
+    };
+    position.forget_idle_runs();
+    let (branch, epoch) = position.history.next_unelected(random().into());
+    if branch.is_outside_group() {
+        position.history.fork(branch, epoch, position.offset);
+        journal.append_position(now.monotonic, time_of_frame(now), &position);
+    }
 }
 
 /// Cuts a torn tail, and syncs the rest: the process may have died before what was read was durable.

@@ -3,13 +3,18 @@
 use kevy_log::{Disk, DiskAction};
 use kevy_member::KeepAlives;
 use kevy_proto::election::NodeId;
-use kevy_proto::group::{Addressee, GroupId};
+use kevy_proto::group::{Addressee, GROUP_FILE, GroupFile, GroupId, MAX_GROUP_FILE_BYTES};
 use kevy_proto::replication::{KnownMembers, MAX_UPSTREAM_FILE_BYTES, UPSTREAM_FILE};
 use kevy_proto::scope::WRITERS_FILE;
+use kevy_proto::time::Instant;
 use kevy_replicate::RateLimit;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// A refused Redis asks again every second, so after this time it has stopped to.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(5);
 
 /// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +25,8 @@ pub struct GroupMemory {
     followed: Option<Addressee>,
     /// On a member: its last run had scopes.
     pub(super) had_scopes: bool,
+    /// On a member: whose directory this is.
+    owner: Option<NodeId>,
 }
 
 impl GroupMemory {
@@ -28,11 +35,15 @@ impl GroupMemory {
         let (offset, length) = (0, MAX_UPSTREAM_FILE_BYTES + 1);
         let read = disk.perform(UPSTREAM_FILE, DiskAction::Read { offset, length });
         let file = read.await.unwrap_or_default();
+        let length = MAX_GROUP_FILE_BYTES + 1;
+        let read = disk.perform(GROUP_FILE, DiskAction::Read { offset, length });
+        let group = GroupFile::decode(&read.await.unwrap_or_default());
         let read = disk.perform(WRITERS_FILE, DiskAction::Read { offset, length: 1 });
         Self {
             had_scopes: read.await.is_ok(),
             followed: KnownMembers::decode_with_group(&file).and_then(|(_, group)| group),
-            former_peers: kevy_member::read_former_peers(disk).await,
+            owner: group.as_ref().and_then(|file| file.node),
+            former_peers: group.map(|file| file.peers).unwrap_or_default(),
         }
     }
 }
@@ -44,6 +55,9 @@ pub(crate) struct SharedGroup {
     pub(super) voters: Mutex<Vec<NodeId>>,
     pub(super) followed: Mutex<Followed>,
     pub(super) refusals: Mutex<RateLimit>,
+    owner: Option<NodeId>,
+    /// The last Redis that was refused as a replica, and when.
+    refused_redis: Mutex<Option<(String, Instant)>>,
     /// How many shards cannot write their logs. Each counts itself.
     pub(super) sick_disks: AtomicU16,
     /// This member does not vote yet, because it has lost its copy or may have.
@@ -70,9 +84,28 @@ impl SharedGroup {
                 addressee: memory.followed,
             }),
             refusals: Mutex::default(),
+            owner: memory.owner,
+            refused_redis: Mutex::default(),
             sick_disks: AtomicU16::new(0),
             needs_resync: AtomicBool::new(true),
             keep_alives: Arc::new(KeepAlives::new(shards)),
         }
+    }
+}
+
+impl super::Env {
+    /// The member whose directory this was at the start.
+    pub(crate) fn directory_owner(&self) -> Option<NodeId> {
+        self.group.owner
+    }
+
+    pub(crate) fn note_refused_redis(&self, address: String) {
+        *self.group.refused_redis.lock() = Some((address, self.now.monotonic));
+    }
+
+    /// The address of a Redis that tries in vain to follow this server.
+    pub(crate) fn refused_redis(&self) -> Option<String> {
+        let (address, at) = self.group.refused_redis.lock().clone()?;
+        (self.now.monotonic < at + REFUSAL_SHOWN_FOR).then_some(address)
     }
 }

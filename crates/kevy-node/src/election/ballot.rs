@@ -83,6 +83,11 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
+        // Another member's directory stays whole for that member.
+        let ballot = Ballot {
+            hollow: ballot.hollow && self.misplaced.is_none(),
+            ..ballot
+        };
         Some(DiskOperation {
             task: DiskTask::Ballot,
             file: BALLOT_FILE.into(),

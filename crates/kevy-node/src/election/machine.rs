@@ -1,8 +1,11 @@
 //! The group's machine with its one domain, and what the rest of the node asks of it.
 
 use super::Elector;
-use kevy_elect::Memory;
+use super::misplaced::Misplaced;
+use super::report::publish;
+use crate::base::Env;
 use kevy_elect::group::{Domain, Duty, Peers};
+use kevy_elect::{Effect, Membership, Memory, Report};
 use kevy_proto::domain::{self, Copy, Position, Regions, RoleName, Status};
 use kevy_proto::election::{Ballot, NodeId, ShardPosition};
 use kevy_proto::replication::Epoch;
@@ -35,18 +38,29 @@ pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
 }
 
 /// The ballot to start with. `is_lost`: the log has lost its position.
-pub(super) fn recall(memory: Memory, is_lost: bool, members: usize) -> Option<domain::Ballot> {
+pub(super) fn recall(
+    env: &mut Env,
+    memory: Memory,
+    is_lost: bool,
+    membership: &Membership,
+) -> (Option<domain::Ballot>, Option<Misplaced>) {
     let Memory::Ballot(mut ballot) = memory else {
-        return None;
+        publish(env, &Effect::Report(Report::BallotLost));
+        return (None, None);
     };
     // A single member has nobody to copy from.
-    ballot.hollow = (ballot.hollow || is_lost) && members > 1;
+    ballot.hollow = (ballot.hollow || is_lost) && membership.members().len() > 1;
     if ballot.hollow {
         tracing::warn!(
             "This member has lost data or its replication position, and does not vote until it has resynced from a primary"
         );
     }
-    Some(from_file(&ballot))
+    let mut ballot = from_file(&ballot);
+    let owner = env
+        .directory_owner()
+        .filter(|owner| *owner != membership.own().id);
+    let misplaced = owner.and_then(|owner| Misplaced::new(owner, &mut ballot));
+    (Some(ballot), misplaced)
 }
 
 impl Elector {
@@ -129,19 +143,20 @@ impl Elector {
             before.is_some()
         };
         let position = Some(position_of(before.unwrap_or(self.position)));
+        let best = self.misplaced.and_then(|of| of.best);
         let is_voter = self.members().quorum().is_voter(self.members().own());
         let local = self.group.domain_mut(0).0.local_mut();
         local.copies = Regions::uniform(
             local.copies.stem(),
             Copy {
-                position,
-                is_installing,
+                position: position.max(best),
+                is_installing: is_installing || best.is_some(),
                 ..Copy::default()
             },
         );
         (local.synced, local.is_withdrawn) = (
             position,
-            self.is_held || self.hidden_at.is_some() || !is_voter,
+            self.is_held || self.hidden_at.is_some() || best.is_some() || !is_voter,
         );
         (local.wishes.priority, local.wishes.follows) = (Some(0), true);
     }

@@ -17,7 +17,9 @@ mod discovery;
 mod handover;
 mod machine;
 mod members;
+mod misplaced;
 mod partial_sync;
+mod redis_link;
 mod report;
 mod sickness;
 mod state;
@@ -34,13 +36,14 @@ use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
 use bootstrap::Bootstrap;
+use kevy_elect::Membership;
 use kevy_elect::group::{Config, Group};
-use kevy_elect::{Effect, Membership, Report};
 use kevy_member::Identity;
 use kevy_proto::domain::Frame;
 use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
+use misplaced::Misplaced;
 use std::collections::VecDeque;
 use std::time::Duration;
 use steps::{Planned, Step};
@@ -108,6 +111,7 @@ pub(crate) struct Elector {
     discovery: Discovery,
     identity: Identity,
     bootstrap: Bootstrap,
+    misplaced: Option<Misplaced>,
 }
 
 /// What becomes of a ballot.
@@ -151,10 +155,10 @@ impl Elector {
             timing,
             mutation,
         };
-        let ballot = machine::recall(memory, is_lost, members);
-        if ballot.is_none() {
-            report::publish(env, &Effect::Report(Report::BallotLost));
-        }
+        let (ballot, misplaced) = machine::recall(env, memory, is_lost, &membership);
+        let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
+        identity.set_owner(misplaced.map_or(membership.own().id, |of| of.owner));
+
         if let Some(warning) = membership.warning() {
             tracing::warn!("[cluster] {warning}");
         }
@@ -163,8 +167,8 @@ impl Elector {
         env.keep_alives().start(entropy, members, timing);
         Ok(Self {
             bootstrap: Bootstrap::new(history, position, env.had_scopes().then_some(now), entropy),
-            identity: Identity::new(membership.clone(), timing.down_after, entropy)
-                .with_mutation(mutation),
+            identity: identity.with_mutation(mutation),
+            misplaced,
             discovery: Discovery::new(own, members),
             group: Group::new(config, ballot.as_slice(), entropy, now),
             membership,
@@ -227,6 +231,8 @@ impl Elector {
 
     fn advance(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) {
         self.is_held = self.drive_bootstrap(now);
+        self.drive_misplaced(now);
+        self.note_followed_redis(cx);
         self.report_copy(cx.replication.is_consistent());
         self.group.set_quorum(self.identity.quorum());
         self.group.advance(random, now);

@@ -144,6 +144,16 @@ impl Elector {
             ("election_outdated", outdated.join(",")),
             ("election_unrelated", self.bootstrap.unrelated()),
             (
+                "election_directory_of",
+                self.misplaced
+                    .map(|of| of.owner.to_string())
+                    .unwrap_or_default(),
+            ),
+            (
+                "refused_redis_replica",
+                env.refused_redis().unwrap_or_default(),
+            ),
+            (
                 "election_awaits_primary",
                 u8::from(self.awaits_last_primary()).to_string(),
             ),

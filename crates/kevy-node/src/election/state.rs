@@ -163,7 +163,16 @@ impl ElectionState {
     pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
         let position = replication.shard_position();
         (self.told, self.synced) = (position, position);
-        replication.tell_node(NodeMessage::Started(position, is_lost));
+        let has_outside_writes = replication.has_outside_writes();
+        if has_outside_writes {
+            tracing::warn!(
+                "This member's data was changed while it ran without [cluster] peers. A resync sets those writes aside"
+            );
+        }
+        replication.tell_node(NodeMessage::Started(
+            position,
+            is_lost || has_outside_writes,
+        ));
     }
 
     /// Tells how far the log is, if it takes part in elections.

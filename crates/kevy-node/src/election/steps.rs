@@ -228,6 +228,8 @@ impl Elector {
                 self.write_ballot(ballot, now);
             }
             Step::Lead(epoch) => {
+                cx.replication
+                    .set_known_redis_addresses(self.known_redis_addresses());
                 cx.replication.begin_decided_change(Next::Lead(epoch));
             }
             Step::Follow(id, epoch) => {

@@ -1,8 +1,15 @@
 //! The branch that begins with a cut-over says in its id whom the node followed. A restart finds that in the log, with the writes
 //! that following the same server again would discard.
+//!
+//! In a group, the primary also begins a branch when it starts to follow a Redis. A winner whose last entry is of such a branch has
+//! no write of a client, and follows on.
 
 use super::upstream::Upstream;
 use kevy_proto::replication::HistoryId;
+
+/// The high 32 bits of the branches with which an elected primary begins and ends a link.
+const LINKED: u128 = 0x4c49_4e4b;
+const UNLINKED: u128 = 0x4355_544f;
 
 /// FNV-1a, which every release computes alike.
 fn fingerprint(upstream: &Upstream) -> u32 {
@@ -21,6 +28,23 @@ pub(super) fn is_after(branch: HistoryId, upstream: &Upstream) -> bool {
     [96, 64]
         .map(|shift| (branch.0 >> shift) as u32)
         .contains(&fingerprint(upstream))
+}
+
+/// The branch in which an elected primary follows `upstream`, or has been cut over.
+pub(super) fn group_branch(upstream: Option<&Upstream>, random: u64) -> HistoryId {
+    let high = upstream.map_or(UNLINKED << 32, |upstream| {
+        LINKED << 32 | u128::from(fingerprint(upstream))
+    });
+    HistoryId(high << 64 | u128::from(random))
+}
+
+/// Whether `branch` is one of those.
+pub(super) fn is_of_group(branch: HistoryId) -> bool {
+    is_linked(branch) || branch.0 >> 96 == UNLINKED
+}
+
+pub(super) fn is_linked(branch: HistoryId) -> bool {
+    branch.0 >> 96 == LINKED
 }
 
 #[cfg(test)]

@@ -332,6 +332,7 @@ impl Replication {
     pub(crate) fn shard_position(&self) -> ShardPosition {
         let offset = self.source.last_offset();
         let branch = self.source.history().branch_of_entry(offset);
+        let branch = branch.filter(|branch| !branch.id.is_outside_group());
         ShardPosition {
             epoch: branch.map_or(Epoch(0), |branch| branch.epoch),
             offset,

@@ -7,6 +7,7 @@
 //! An elected primary stays one: what it applies are its writes, which its group replicates. It only refuses those of clients.
 
 mod fields;
+mod group;
 mod work;
 
 use super::backlog::tail_bytes;
@@ -46,6 +47,8 @@ pub(crate) enum RedisStep {
 #[derive(Debug, Default)]
 pub(crate) struct SharedRedis {
     target: Mutex<Option<Upstream>>,
+    /// At most one for each member of the group.
+    known: Mutex<Vec<Upstream>>,
     /// As of shard 0's last report.
     report: Mutex<Option<RedisReport>>,
 }
@@ -169,7 +172,7 @@ impl Replication {
         self.redis.is_some()
     }
 
-    pub(super) fn redis_upstream(&self) -> Option<&Upstream> {
+    pub(crate) fn redis_upstream(&self) -> Option<&Upstream> {
         Some(&self.redis.as_ref()?.upstream)
     }
 
@@ -284,6 +287,7 @@ impl Replication {
             RedisStep::Loaded(branch) => self.begin_history(cx.env, branch),
             RedisStep::Leave => {
                 self.leave_redis(cx.env);
+                self.log_link(cx);
                 self.events.push(Event::AdmissionChanged);
                 self.tell_node(NodeMessage::Begun);
             }
@@ -303,6 +307,9 @@ impl Replication {
             psync.restart(anew, cx.env.now().monotonic);
         }
         self.enter_redis(cx.env, upstream, true);
+        if cx.env.elects() {
+            self.log_link(cx);
+        }
         if anew {
             self.hide_partial_sync();
         }
@@ -311,7 +318,7 @@ impl Replication {
         self.tell_node(NodeMessage::Begun);
     }
 
-    fn enter_redis(&mut self, env: &mut Env, upstream: Upstream, is_identified: bool) {
+    pub(super) fn enter_redis(&mut self, env: &mut Env, upstream: Upstream, is_identified: bool) {
         self.fence = None;
         if !self.follows_redis() {
             self.drop_upstream_links(env);
@@ -374,13 +381,8 @@ impl Replication {
                 self.spool.clear();
             }
             if env.elects() && !psync.is_at_rest() {
-                let part = if redis.load == Load::Whole {
-                    ""
-                } else {
-                    ", and has only a part of its snapshot"
-                };
-                tracing::error!(
-                    "This member is primary no longer, so the group does not follow {} any more{part}. To go on, send FLUSHALL, FUNCTION FLUSH and REPLICAOF to the new primary",
+                tracing::info!(
+                    "This member is primary no longer, and the next one follows {}",
                     redis.upstream
                 );
             } else if psync.is_halted() {

@@ -1,12 +1,14 @@
 //! The role with which a node begins.
 
 use super::config::new_sink;
+use super::cut_over;
 use super::events::Event;
 use super::redis::by_client_port;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role, SharedStreams};
 use kevy_config::ReplicationRole;
 use kevy_proto::domain;
+use kevy_proto::election::Ballot;
 use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
@@ -19,8 +21,17 @@ impl Replication {
         recovered: Option<Position>,
     ) -> Option<Self> {
         let is_doubtful = recovered.as_ref().is_some_and(Position::is_doubtful);
-        let recovered = recovered.filter(|position| !position.history.is_unknown());
+        let mut recovered = recovered.filter(|position| !position.history.is_unknown());
+        recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
+            // For a member that has no part in those epochs, what it wrote alone is data of its own, which it may bring to a new group.
+            let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
+            recovered.take_if(|position| {
+                position
+                    .history
+                    .tip()
+                    .is_some_and(|tip| tip.id.is_outside_group() && tip.epoch > known)
+            });
             return Some(Self::start_as_replica(
                 cx,
                 shared,
@@ -69,18 +80,11 @@ impl Replication {
 
     /// A standalone server has no stream before its first replica. Its log counts on, so that a replica of its last run can resume.
     fn start_alone(cx: &mut Context<'_>, mut position: Position) {
-        if position
+        // A crash may have taken entries that a replica has, so the new ones need a branch. The stream will begin another.
+        let (branch, epoch) = position
             .history
-            .tip()
-            .is_some_and(|tip| tip.epoch > Epoch(0))
-        {
-            // Writes outside of a group must not count for an epoch of that group.
-            position = Position::empty();
-        } else {
-            // A crash may have taken entries that a replica has, so the new ones need a branch. The stream will begin another.
-            let branch = HistoryId(!cx.env.config().replication.branch);
-            position.history.fork(branch, Epoch(0), position.offset);
-        }
+            .next_unelected(!cx.env.config().replication.branch);
+        position.history.fork(branch, epoch, position.offset);
         cx.log.append_position(cx.env, &position);
     }
 
@@ -98,24 +102,35 @@ impl Replication {
             None => (History::unknown(), 1),
         };
         history.cut(offset);
-        // The data may be from a group that elects, and a history whose epochs go back cannot be read.
-        let epoch = history.tip().map_or(Epoch(0), |tip| tip.epoch);
+        let random = cx.env.config().replication.branch;
+        let (unelected, epoch) = history.next_unelected(random);
+        // A member with scopes writes for its group, which may go back to elections with this data.
+        let branch = if cx.env.has_scopes() {
+            HistoryId(random)
+        } else {
+            unelected
+        };
         let mut primary = Self::new(cx, shared, history, offset);
-        primary
-            .source
-            .lead(HistoryId(cx.env.config().replication.branch), epoch);
+        primary.source.lead(branch, epoch);
         primary.log_position(cx.env, cx.log);
         primary
     }
 
-    /// The history for a group with scopes, if an elected primary wrote the last entry: only its branch begins an epoch.
+    /// Whether the last entry was written on a group's data, outside of that group.
+    pub(crate) fn has_outside_writes(&self) -> bool {
+        self.history()
+            .branch_of_entry(self.last_offset())
+            .is_some_and(|branch| branch.id.is_outside_group())
+    }
+
+    /// The history for a group with scopes, if an elected primary wrote the last entry: only its branches begin an epoch, or
+    /// begin or end a link to a Redis.
     pub(crate) fn elected_history(&self) -> Option<domain::History> {
         let (history, last) = (self.source.history(), self.shard_position());
         let branches = history.branches();
-        if last.epoch == Epoch(0)
-            || branches.iter().find(|of| of.epoch == last.epoch)
-                != history.branch_of_entry(last.offset)
-        {
+        let branch = history.branch_of_entry(last.offset)?;
+        let is_first = branches.iter().find(|of| of.epoch == last.epoch) == Some(branch);
+        if last.epoch == Epoch(0) || !(is_first || cut_over::is_of_group(branch.id)) {
             return None;
         }
         let offsets = branches
@@ -161,10 +176,7 @@ impl Replication {
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
         // A repaired copy may lack writes that it has acknowledged.
-        let ballot = cx.env.config().election.and_then(|of| match of.memory {
-            kevy_elect::Memory::Ballot(ballot) => Some(ballot),
-            kevy_elect::Memory::Lost => None,
-        });
+        let ballot = stored_ballot(cx);
         let is_incomplete = ballot.is_some_and(|of| of.hollow);
         replica.is_incomplete = is_incomplete && ballot.is_some_and(|of| of.epoch > Epoch(0));
         let position = position.filter(|position| !is_incomplete || position.offset == 0);
@@ -184,5 +196,12 @@ impl Replication {
             replica.hide_partial_sync();
         }
         replica
+    }
+}
+
+fn stored_ballot(cx: &Context<'_>) -> Option<Ballot> {
+    match cx.env.config().election?.memory {
+        kevy_elect::Memory::Ballot(ballot) => Some(ballot),
+        kevy_elect::Memory::Lost => None,
     }
 }

@@ -2,6 +2,7 @@
 
 use super::change::Fence;
 use super::config::new_sink;
+use super::cut_over::group_branch;
 use super::events::{Event, Notice};
 use super::holding::Hold;
 use super::messages::NodeMessage;
@@ -190,7 +191,14 @@ impl Replication {
         self.is_partially_synced = false;
         self.is_diverged = false;
         self.is_hidden_everywhere = false;
-        self.source.lead(branch, epoch);
+        let link = cx.env.elects().then(|| self.link_to_resume()).flatten();
+        if let Some(upstream) = link {
+            self.source
+                .lead(group_branch(Some(&upstream), branch.0 as u64), epoch);
+            self.enter_redis(cx.env, upstream, true);
+        } else {
+            self.source.lead(branch, epoch);
+        }
         tracing::info!(
             "Acting as primary from offset {}",
             self.source.next_offset()

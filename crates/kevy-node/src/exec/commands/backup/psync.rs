@@ -52,6 +52,9 @@ impl Shard {
             .split_once(' ')
             .map_or(&*text, |(_, reason)| reason)
             .trim_end();
+        let (host, port) = session.replica_address();
+        self.env
+            .note_refused_redis(format!("{}:{port}", host.escape_default()));
         if self.env.logs_refusal(&reason) {
             tracing::warn!(
                 address = session.peer.address,

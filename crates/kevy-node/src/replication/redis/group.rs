@@ -1,0 +1,47 @@
+//! The link of an elected primary, which the next one takes up with a full sync.
+
+use crate::replication::cut_over::{group_branch, is_linked};
+use crate::replication::events::Event;
+use crate::replication::{Context, Replication, Upstream};
+use kevy_proto::replication::Epoch;
+
+impl Replication {
+    /// Before this member leads: the servers that the group may be following.
+    pub(crate) fn set_known_redis_addresses(&self, addresses: Vec<Upstream>) {
+        *self.shared.redis.known.lock() = addresses;
+    }
+
+    /// The Redis that the group followed when its last entry was written.
+    pub(in crate::replication) fn link_to_resume(&self) -> Option<Upstream> {
+        let last = self
+            .history()
+            .branch_of_entry(self.last_offset())
+            .filter(|branch| is_linked(branch.id))?
+            .id;
+        let known = self.shared.redis.known.lock();
+        let found = known
+            .iter()
+            .find(|upstream| group_branch(Some(upstream), last.0 as u64) == last);
+        if let Some(upstream) = found {
+            tracing::info!("Following the Redis or Valkey at {upstream}, as the last primary did");
+        } else {
+            tracing::error!(
+                "The group followed a Redis, and no member has its address. Unless it was cut over, send FLUSHALL, FUNCTION FLUSH and REPLICAOF to this primary"
+            );
+        }
+        found.cloned()
+    }
+
+    /// Records in the group's history that a link has begun or ended. The members reconnect, and resume.
+    pub(super) fn log_link(&mut self, cx: &mut Context<'_>) {
+        let branch = group_branch(self.redis_upstream(), cx.env.rng().next_u64());
+        self.stream_appended(cx.log);
+        self.hold_for_replicas(cx.env);
+        self.source.lead(
+            branch,
+            self.history().tip().map_or(Epoch(0), |tip| tip.epoch),
+        );
+        self.log_position(cx.env, cx.log);
+        self.events.push(Event::Promoted);
+    }
+}

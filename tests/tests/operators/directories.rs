@@ -1,0 +1,93 @@
+//! The directory of a member without scopes is opened without `peers`, or by another member.
+
+use super::{await_field, await_status, await_value, files, stop};
+use kevy_embedded::{Config, Store};
+use kevy_tests::members::Members;
+use kevy_tests::process::{Signal, poll};
+use kevy_tests::reply::Reply;
+use kevy_tests::server::Spec;
+use tempfile::TempDir;
+
+/// A stopped group, with its last primary, the follower that has its last write, and the one that lacks it.
+fn stopped_group() -> (Members, [usize; 3]) {
+    let mut members = Members::start(3, 1, "min_replicas_to_write = 1\n");
+    let first = members.primary();
+    let [primary, current, stale] = [0, 1, 2].map(|step| (first + step) % 3);
+    members.write(primary, "SET k old");
+    members.await_same();
+    stop(&mut members, stale);
+    members.write(primary, "SET k new");
+    members.kill(primary);
+    stop(&mut members, current);
+    (members, [primary, current, stale])
+}
+
+fn run_alone(members: &mut Members, index: usize, line: &str) {
+    let directory = TempDir::new().expect("a directory");
+    std::fs::rename(members.directory(index), &directory).expect("it replaces an empty directory");
+    let server = Spec::threads(1).durable().start_in(directory);
+    assert!(!matches!(server.connect().run(line), Reply::Error(_)));
+    members.restore_image(index, server.stop(Signal::TERM).1);
+}
+
+#[test]
+fn a_member_that_was_only_read_without_peers_keeps_its_position() {
+    let (mut members, [_, current, stale]) = stopped_group();
+    run_alone(&mut members, current, "GET k");
+    members.start_again(current);
+    members.start_again(stale);
+    await_value(&members, stale, "k", "new");
+    assert!(files(&members, current, "kevy.replaced.").is_empty());
+}
+
+fn assert_outside_write_is_set_aside(write: fn(&mut Members, usize)) {
+    let (mut members, [primary, current, stale]) = stopped_group();
+    write(&mut members, current);
+    members.start_again(current);
+    members.start_again(stale);
+    await_status(
+        members.port(stale),
+        &[],
+        1,
+        &["has lost its copy, and does not vote"],
+    );
+    members.start_again(primary);
+    (0..3).for_each(|index| await_value(&members, index, "k", "new"));
+    assert!(poll(|| files(&members, current, "kevy.replaced.").pop()).is_some());
+    members.await_reply(current, "INFO replication", |reply| {
+        reply.text().contains("election_needs_resync:0")
+    });
+}
+
+#[test]
+fn a_member_that_was_written_without_peers_counts_only_after_a_resync() {
+    assert_outside_write_is_set_aside(|members, index| run_alone(members, index, "SET k outside"));
+}
+
+#[test]
+fn so_does_one_that_an_embedded_store_has_written() {
+    assert_outside_write_is_set_aside(|members, index| {
+        let store = Store::open(Config::default().with_persist(members.directory(index)))
+            .expect("it opens");
+        store.set(b"k", b"outside").expect("it writes");
+    });
+}
+
+#[test]
+fn swapped_members_are_named_and_count_once_all_are_heard() {
+    let (mut members, [primary, current, stale]) = stopped_group();
+    members.swap_directories([current, stale]);
+    members.start_again(current);
+    members.start_again(stale);
+    let [name, owner] = [current, stale].map(Members::name);
+    await_status(
+        members.port(stale),
+        &[],
+        1,
+        &[&format!("{name} runs on the data directory of {owner}")],
+    );
+    assert_eq!(await_field(&members, current, "election_needs_resync"), "1");
+    members.start_again(primary);
+    (0..3).for_each(|index| await_value(&members, index, "k", "new"));
+    await_status(members.port(stale), &[], 0, &["No problems."]);
+}
