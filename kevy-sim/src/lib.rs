@@ -8,6 +8,7 @@
 //! * [`simulation`] puts one run together; [`replication`] one with a primary and its replicas; [`cluster`] one with
 //!   members that elect their primary; [`scopes`] one with members that share out who writes what; [`members`] is the driver of the last two.
 //! * `changes` is a run of members whose `peers` or `scopes` change.
+//! * [`mishaps`] is a run of members that are restored, swapped, started alone, and restarted in any order.
 //! * [`migration`] is a run of a node that follows a Redis.
 //! * [`moving`] lets connections move between shards, in any kind of run.
 
@@ -24,6 +25,7 @@ pub mod history;
 pub mod marks;
 pub mod members;
 pub mod migration;
+pub mod mishaps;
 pub mod moving;
 pub mod mutant;
 mod node_log;

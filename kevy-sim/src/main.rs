@@ -86,6 +86,9 @@ struct Arguments {
     /// Of many seeds, only those with an operator. The first thousand have none.
     #[arg(long)]
     operator: bool,
+    /// Of many seeds, only those with old images, swapped directories and restarts in any order. The first thousand have none.
+    #[arg(long, conflicts_with = "operator")]
+    mishaps: bool,
     /// Of many seeds, only those with a cache: eviction, tracking, functions and consumer groups. The first thousand have none.
     #[arg(long, requires = "replication")]
     cache: bool,
@@ -186,6 +189,7 @@ impl Arguments {
         let aim = options.cluster.map(|cluster| cluster.aim);
         (self.aim.is_none() || self.aim == aim)
             && (!self.operator || has_operator(options))
+            && (!self.mishaps || kevy_sim::mishaps::is_chosen(options))
             && (!self.cache || kevy_sim::cache::is_chosen(options))
     }
 
@@ -201,7 +205,12 @@ impl Arguments {
 
     /// The situations that many seeds must have met and did not. Only kinds count that had enough seeds of their own.
     fn missing(&self, marks: &Marks) -> Vec<Mark> {
-        if self.workload.is_some() || self.aim.is_some() || self.operator || self.cache {
+        if self.workload.is_some()
+            || self.aim.is_some()
+            || self.operator
+            || self.mishaps
+            || self.cache
+        {
             return Vec::new();
         }
         let kinds = Kind::ALL.iter();
@@ -227,6 +236,7 @@ fn mutation(name: &str) -> Result<Mutation, String> {
         let names: Vec<_> = MUTATIONS
             .iter()
             .chain(&OPERATOR_MUTATIONS)
+            .chain(kevy_sim::mishaps::MUTATIONS)
             .map(|(_, name)| *name)
             .collect();
         format!("there is no mutation {name}, but {}", names.join(", "))

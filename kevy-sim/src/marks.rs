@@ -228,6 +228,18 @@ pub enum Operation {
     PeersChange,
     /// A backup was restored into new directories.
     Restore,
+    /// A member came back with an older image of its disk.
+    OldImage,
+    /// Two members started on each other's directories.
+    Swap,
+    /// A member ran without `peers`.
+    StartAlone,
+    /// All members stopped, and started in any order.
+    ColdStart,
+    /// A writer shut down while a stale member started.
+    OverlappingStops,
+    /// A member crashed during a full sync.
+    CrashInFullSync,
 }
 
 impl Operation {

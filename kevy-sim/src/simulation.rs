@@ -97,6 +97,9 @@ pub fn simulate(options: Options, run: &Run) -> Report {
 }
 
 fn simulate_kind(options: Options, run: &Run) -> Report {
+    if crate::mishaps::is_chosen(&options) {
+        return members::simulate::<crate::mishaps::Play>(options, run);
+    }
     if crate::changes::is_chosen(&options) {
         return members::simulate::<crate::changes::Play>(options, run);
     }

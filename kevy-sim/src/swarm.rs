@@ -354,6 +354,9 @@ impl fmt::Display for Options {
         }
         if let Some(cluster) = &self.cluster {
             write!(f, " loss {}/1000 {cluster}", self.faults.loss_permille)?;
+            if crate::mishaps::is_chosen(self) {
+                write!(f, " mishaps")?;
+            }
             if crate::members::has_operator(self) {
                 write!(f, " operator")?;
             }

@@ -4,6 +4,7 @@
 mod cache;
 mod cluster;
 mod connections;
+mod mishaps;
 mod moving;
 mod mutants;
 mod operator;

@@ -29,7 +29,9 @@ fn operated(number: u64) -> Options {
 fn no_operation_erases_an_acknowledged_write() {
     if let Some(marks) = seeds::hold(operated, SEEDS, &[]) {
         let mut never = Operation::ALL.to_vec();
-        never.retain(|operation| marks.performed(*operation) == 0);
+        never.retain(|operation| {
+            marks.performed(*operation) == 0 && !kevy_sim::mishaps::OPERATIONS.contains(operation)
+        });
         assert!(never.is_empty(), "never performed: {never:?}");
     }
 }

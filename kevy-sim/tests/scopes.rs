@@ -47,7 +47,9 @@ fn a_seed_gives_the_same_trace_every_time() {
 
 #[test]
 fn scopes_that_do_wrong_are_found() {
-    let mutants = mutations().filter(|mutant| !EDIT_MUTATIONS.contains(mutant));
+    let mutants = mutations().filter(|mutant| {
+        !EDIT_MUTATIONS.contains(mutant) && !kevy_sim::mishaps::SCOPE_MUTATIONS.contains(mutant)
+    });
     let mutants = mutants.map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,

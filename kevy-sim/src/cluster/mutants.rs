@@ -29,14 +29,20 @@ pub const OPERATOR_MUTATIONS: [(Mutation, &str); 2] = [
 
 /// The mutation of this name.
 pub fn mutation_named(name: &str) -> Option<Mutation> {
-    let mut all = MUTATIONS.iter().chain(&OPERATOR_MUTATIONS);
+    let mut all = MUTATIONS
+        .iter()
+        .chain(&OPERATOR_MUTATIONS)
+        .chain(crate::mishaps::MUTATIONS);
     all.find(|(_, known)| *known == name)
         .map(|(mutation, _)| *mutation)
 }
 
 /// The name of a mutation.
 pub fn name_of_mutation(mutation: Mutation) -> &'static str {
-    let mut all = MUTATIONS.iter().chain(&OPERATOR_MUTATIONS);
+    let mut all = MUTATIONS
+        .iter()
+        .chain(&OPERATOR_MUTATIONS)
+        .chain(crate::mishaps::MUTATIONS);
     all.find(|(known, _)| *known == mutation)
         .map_or("none", |(_, name)| *name)
 }

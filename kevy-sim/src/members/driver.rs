@@ -101,7 +101,9 @@ impl<P: Scene> Stage<P> {
         let nodes: Vec<_> = (0..members)
             .map(|number| member(&play, number, run))
             .collect();
-        if has_operator(&play.context().options) {
+        if has_operator(&play.context().options)
+            || crate::mishaps::is_chosen(&play.context().options)
+        {
             let disks = nodes.iter().filter_map(|node| node.disk.clone());
             play.shared().holdings.watch(disks.collect());
         }
@@ -197,7 +199,7 @@ impl<P: Scene> Stage<P> {
         let until = sim.elapsed() + self.play.options().lasts;
         let options = &self.play.context().options;
         let mut gray = GrayFailures::of(options, sim.elapsed(), self.play.options().lasts);
-        while sim.elapsed() < until {
+        while self.play.is_disturbed(sim.elapsed() < until) {
             self.step(sim)?;
             gray.iter_mut().for_each(|of| of.inject(&troubles, sim));
             P::react(&mut troubles, sim);

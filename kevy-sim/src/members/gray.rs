@@ -31,7 +31,7 @@ fn dice(options: &Options, purpose: u64) -> Option<Rng> {
     // Seeds that differ only in their high bits begin with similar numbers.
     let mut seeds = Rng::from_seed(options.seed ^ 0x64a7);
     let seed = (0..=purpose).fold(0, |_, _| seeds.next_u64());
-    is_faulty.then(|| Rng::from_seed(seed))
+    (is_faulty && !crate::mishaps::is_chosen(options)).then(|| Rng::from_seed(seed))
 }
 
 /// Whether this seed begins with a drill.

@@ -13,7 +13,7 @@ mod visitor;
 pub(crate) use driver::{Stage, simulate};
 pub(crate) use findings::Findings;
 pub use operator::{FIRST_OPERATOR_SEED, has_operator};
-pub(crate) use operator::{KEPT, Loss, copies_on};
+pub(crate) use operator::{KEPT, Loss, copies_on, is_whole, keys_on};
 pub use timeline::{Moment, Role, Timeline, What};
 pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor, spawn_witness};
@@ -64,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) context: Context,
     /// What may have cost acknowledged writes.
     power_losses: PowerLosses,
-    holdings: operator::Holdings,
+    pub(crate) holdings: operator::Holdings,
     /// No fault is injected any more.
     pub(crate) is_healed: Cell<bool>,
     /// An address of a member leads to another group.
@@ -185,6 +185,11 @@ pub(crate) trait Scene: Sized + 'static {
 
     /// Injects the faults that wait for an event. Called after each step.
     fn react(_: &mut Troubles<Self>, _: &mut World) {}
+
+    /// Whether the faults go on. `has_time` says that they have not lasted as long as the seed has drawn.
+    fn is_disturbed(&self, has_time: bool) -> bool {
+        has_time
+    }
 
     /// No fault is to be injected any more.
     fn healed(&self) {}

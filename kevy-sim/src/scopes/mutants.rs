@@ -52,6 +52,7 @@ fn named() -> impl Iterator<Item = (Mutation, &'static str)> {
         .into_iter()
         .chain(COPY_MUTATIONS)
         .chain(EDIT_MUTATIONS)
+        .chain(crate::mishaps::SCOPE_MUTATIONS.iter().copied())
 }
 
 /// The mutation of this name.

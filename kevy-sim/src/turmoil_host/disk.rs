@@ -189,6 +189,16 @@ impl SimulatedDisk {
         }
     }
 
+    /// Replaces all files by those of a [`copy`](Self::copy).
+    pub(crate) fn restore(&self, image: &MemoryDisk) {
+        self.wipe();
+        let files = image
+            .files
+            .iter()
+            .map(|(name, bytes)| (name.clone(), File::whole(bytes)));
+        self.inner.borrow_mut().files = files.collect();
+    }
+
     /// It is a new one: nothing is on it.
     pub fn wipe(&self) {
         let mut inner = self.inner.borrow_mut();

@@ -124,6 +124,8 @@ pub struct Upstream {
     /// The names that lead this node to another host than the one of that name.
     hosts: Rc<RefCell<BTreeMap<&'static str, &'static str>>>,
     gray: Rc<gray::Gray>,
+    /// Is shown the heartbeats that the node sends.
+    pub(crate) on_heartbeat: Rc<std::cell::OnceCell<overhearing::OnHeartbeat>>,
 }
 
 /// One of them.

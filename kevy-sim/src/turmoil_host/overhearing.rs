@@ -7,6 +7,8 @@ use kevy_proto::election::{
 };
 use kevy_proto::replication::Epoch;
 
+pub(crate) type OnHeartbeat = Box<dyn Fn(&domain::Heartbeat)>;
+
 /// The output of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Overheard {
@@ -17,14 +19,24 @@ pub(super) struct Overheard {
 }
 
 impl Overheard {
-    pub(super) fn take(&mut self, bytes: &[u8], listen: impl Fn(&Envelope)) {
+    /// The heartbeats that `bytes` complete.
+    pub(super) fn heartbeats(&mut self, bytes: &[u8]) -> Vec<domain::Heartbeat> {
         self.bytes.extend_from_slice(bytes);
         self.has_preamble =
             self.has_preamble || Frame::decode_preamble(&mut self.bytes) == Ok(true);
+        let mut all = Vec::new();
         while self.has_preamble
-            && let Ok(Some(Frame::Heartbeat(heartbeat, _))) =
-                Frame::decode(&mut self.bytes, MAX_CONTROL_BYTES)
+            && let Ok(Some(frame)) = Frame::decode(&mut self.bytes, MAX_CONTROL_BYTES)
         {
+            if let Frame::Heartbeat(heartbeat, _) = frame {
+                all.push(heartbeat);
+            }
+        }
+        all
+    }
+
+    pub(super) fn take(&mut self, bytes: &[u8], listen: impl Fn(&Envelope)) {
+        for heartbeat in self.heartbeats(bytes) {
             for message in self.statements(&heartbeat) {
                 listen(&Envelope {
                     from: heartbeat.from,

@@ -311,7 +311,16 @@ impl Transport for ShardHost {
                 bytes: &bytes[..count],
             });
             self.show_reply(slot, &bytes[..count]);
-            if is_of_election {
+            if let (Door::Upstream(_), Some(listen)) =
+                (door, self.process.upstream.on_heartbeat.get())
+            {
+                self.said
+                    .entry(slot)
+                    .or_default()
+                    .heartbeats(&bytes[..count])
+                    .iter()
+                    .for_each(listen);
+            } else if is_of_election {
                 self.overhear(slot, &bytes[..count]);
             }
         }

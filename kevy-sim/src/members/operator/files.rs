@@ -58,7 +58,7 @@ pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
 }
 
 /// Whether the member's files say that it has taken part in its group, and awaits no resync.
-pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
+pub(crate) fn is_whole(disk: &SimulatedDisk) -> bool {
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
     let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| State::decode(bytes?));
     let is_resyncing = disk.look(CHECKPOINT_FILE, |bytes| bytes.is_some());

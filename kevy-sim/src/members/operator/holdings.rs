@@ -34,12 +34,12 @@ impl Holdings {
         self.disks.get_or_init(|| disks);
     }
 
-    pub(super) fn new_key(&self, prefix: &str) -> String {
+    pub(crate) fn new_key(&self, prefix: &str) -> String {
         self.count.update(|count| count + 1);
         format!("{prefix}{KEPT}{}", self.count.get())
     }
 
-    pub(super) fn owe(&self, key: String) {
+    pub(crate) fn owe(&self, key: String) {
         self.owed.borrow_mut().insert(key, simulated_time());
     }
 
@@ -98,7 +98,7 @@ impl Holdings {
 }
 
 /// The keys with `part` in their names that an operator could get from a disk.
-pub(super) fn keys_on(disk: &SimulatedDisk, part: &str) -> BTreeSet<String> {
+pub(crate) fn keys_on(disk: &SimulatedDisk, part: &str) -> BTreeSet<String> {
     let (mut keys, mut directories) = (BTreeSet::new(), BTreeSet::from([String::new()]));
     let mut add = |key: &[u8]| {
         if let Some(key) = str::from_utf8(key).ok().filter(|key| key.contains(part)) {

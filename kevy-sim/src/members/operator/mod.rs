@@ -5,9 +5,9 @@ mod holdings;
 mod neighbours;
 mod replacing;
 
-pub(crate) use files::copies_on;
+pub(crate) use files::{copies_on, is_whole};
 pub(super) use holdings::keep_writing;
-pub(crate) use holdings::{Holdings, KEPT};
+pub(crate) use holdings::{Holdings, KEPT, keys_on};
 pub(super) use neighbours::Neighbours;
 
 use super::{Remedy, Scene, Stage, Troubles, What, name_of};
@@ -335,6 +335,12 @@ impl<P: Scene> Troubles<P> {
             | Operation::Takeover
             | Operation::ScopesEdit
             | Operation::Restore
+            | Operation::OldImage
+            | Operation::Swap
+            | Operation::StartAlone
+            | Operation::ColdStart
+            | Operation::OverlappingStops
+            | Operation::CrashInFullSync
             | Operation::PeersChange => return None,
         };
         self.play.lost(now, member, loss);

@@ -281,7 +281,8 @@ impl Session {
             cx.prefix(scope)
         );
         note_progress(cx, scope);
-        if cx.config.has_disk && (own.is_some() || lost.has_any()) {
+        let has_copy = own.is_some() && !cx.is_mutant(kevy_scope::Mutation::SkipSpool);
+        if cx.config.has_disk && (has_copy || lost.has_any()) {
             return Ok(Phase::Spooling(SpoolWriter::new(cx, scope), lost));
         }
         *install = Some(Install::from_link(

@@ -1,0 +1,99 @@
+//! `best_copy_wins`: nobody starts to write while a healthy member that it has heard holds a longer history of that domain.
+//!
+//! The observer reads the heartbeats on the wire. A winner that has fetched the best copy numbers its first record behind it.
+
+use super::Play;
+use crate::members::{Scene, number_of};
+use crate::world::simulated_time;
+use kevy_proto::domain::{Heartbeat, Position, RoleName};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// So many rounds after a heartbeat was sent, its receiver has it.
+const ROUNDS_TO_ARRIVE: u32 = 2;
+
+#[derive(Default)]
+pub(super) struct Observer {
+    /// By domain, receiver and sender. A member also knows its own.
+    claims: BTreeMap<(usize, usize, usize), Claim>,
+    /// The domains and terms that have a first record.
+    opened: BTreeSet<(usize, u64)>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Claim {
+    position: Option<Position>,
+    /// Since when its sender has offered that copy, unless it cannot supply it.
+    since: Option<Duration>,
+}
+
+impl Observer {
+    /// A run of a member is over.
+    pub(super) fn note_end(&mut self, member: usize) {
+        self.claims.retain(|(_, to, from), claim| {
+            claim.since.take_if(|_| *from == member);
+            *to != member
+        });
+    }
+
+    pub(super) fn see(&mut self, play: &Play, heartbeat: &Heartbeat) {
+        let [Some(from), Some(to)] =
+            [heartbeat.from, heartbeat.to].map(|id| number_of(id.as_str()))
+        else {
+            return;
+        };
+        for (domain, status) in heartbeat.domains.iter().enumerate() {
+            let (copy, term) = (status.copies.outer(), status.ballot.term);
+            if let Some(first) = copy.position.filter(|position| position.term == term)
+                && matches!(status.role, RoleName::Elected | RoleName::Writer)
+                && self.opened.insert((domain, term))
+                && let Some((holder, best)) = self.best_known_to(play, domain, from)
+                && best.term < term
+                && best.offset >= first.offset
+            {
+                let what = format!(
+                    "n{from} writes '{}' from {first:?} on, and has heard that n{holder} is at {best:?}",
+                    status.copies.stem()
+                );
+                play.findings.accuse("best_copy_wins", &what);
+            }
+            // Without scopes, an untrusted copy is not known to be of this history.
+            let position = copy
+                .position
+                .filter(|_| status.ballot.is_trusted || heartbeat.stream_port.is_none());
+            let is_offered =
+                !(heartbeat.is_sick || copy.is_installing || status.role == RoleName::Recovering);
+            for receiver in [from, to] {
+                let claim = self.claims.entry((domain, receiver, from)).or_default();
+                let since = claim
+                    .since
+                    .filter(|_| claim.position == position)
+                    .unwrap_or_else(simulated_time);
+                *claim = Claim {
+                    position,
+                    since: is_offered.then_some(since),
+                };
+            }
+        }
+    }
+
+    /// The best copy that `member` may know of, if it surely does and can fetch it.
+    fn best_known_to(
+        &self,
+        play: &Play,
+        domain: usize,
+        member: usize,
+    ) -> Option<(usize, Position)> {
+        let has_arrived = |claim: &Claim| {
+            claim.since.is_some_and(|since| {
+                since + play.options().heartbeat * ROUNDS_TO_ARRIVE <= simulated_time()
+            })
+        };
+        let claims = self
+            .claims
+            .range((domain, member, 0)..(domain, member + 1, 0));
+        let ((_, _, holder), claim) =
+            claims.max_by_key(|(_, claim)| (claim.position, has_arrived(claim)))?;
+        has_arrived(claim).then_some((*holder, claim.position?))
+    }
+}
