@@ -2,7 +2,7 @@
 
 use super::{PREFIXES, Play, SETTLED_WITHIN};
 use crate::checks::Violation;
-use crate::members::{AWAY, PROGRESS, Remedy, Scene, Troubles, Visitor, is_whole};
+use crate::members::{AWAY, PROGRESS, Remedy, Scene, Troubles, Visitor, has_recovered};
 use crate::reply::{Reply, request};
 use crate::turmoil_host::{Crash, SimulatedDisk};
 use crate::world::{World, simulated_time, sleep};
@@ -190,7 +190,7 @@ impl Operator {
         while let Some(member) = self
             .running()
             .into_iter()
-            .find(|member| !is_whole(&self.disk(*member)))
+            .find(|member| !has_recovered(&self.disk(*member)))
         {
             if simulated_time() > until {
                 return Err(Violation::new(

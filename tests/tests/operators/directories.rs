@@ -25,6 +25,7 @@ fn stopped_group() -> (Members, [usize; 3]) {
 fn run_alone(members: &mut Members, index: usize, line: &str) {
     let directory = TempDir::new().expect("a directory");
     std::fs::rename(members.directory(index), &directory).expect("it replaces an empty directory");
+    std::fs::remove_file(directory.path().join("kevy.toml")).expect("a member has settings");
     let server = Spec::threads(1).durable().start_in(directory);
     assert!(!matches!(server.connect().run(line), Reply::Error(_)));
     members.restore_image(index, server.stop(Signal::TERM).1);

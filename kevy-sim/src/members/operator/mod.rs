@@ -5,7 +5,7 @@ mod holdings;
 mod neighbours;
 mod replacing;
 
-pub(crate) use files::{copies_on, is_whole};
+pub(crate) use files::{copies_on, has_recovered};
 pub(super) use holdings::keep_writing;
 pub(crate) use holdings::{Holdings, KEPT, keys_on};
 pub(super) use neighbours::Neighbours;
