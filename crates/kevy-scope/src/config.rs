@@ -145,8 +145,6 @@ pub enum Mutation {
     IgnorePrefixes,
     /// A scope opens without the keys of a prefix that was removed from the table.
     SkipMerge,
-    /// A winner ignores the better copy of a member that has not voted for it.
-    ElectPastBetter,
     /// A full sync overwrites the old copy as it arrives.
     SkipSpool,
 }

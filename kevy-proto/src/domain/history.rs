@@ -1,10 +1,13 @@
 //! Positions in the history of a domain.
 
-use super::wire::wire_struct;
+use super::wire::{Wire, wire_struct};
 use alloc::vec::Vec;
+use bytes::{Bytes, BytesMut};
 
 /// How many earlier branches a history names. A copy from before those counts as diverged.
 const MOST_ANCESTORS: usize = 128;
+/// A greater offset is malformed, so counting on from one, or adding up those of all scopes, cannot overflow.
+const MAX_OFFSET: u64 = 1 << 56;
 
 /// The last record that a copy has applied. A greater position has every acknowledged write of a smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -17,11 +20,20 @@ pub struct Position {
     pub branch: u64,
 }
 
-wire_struct!(Position {
-    term,
-    offset,
-    branch
-});
+impl Wire for Position {
+    fn put(&self, out: &mut BytesMut) {
+        (self.term, (self.offset, self.branch)).put(out);
+    }
+
+    fn take(input: &mut Bytes) -> Option<Self> {
+        let (term, (offset, branch)) = Wire::take(input)?;
+        (offset <= MAX_OFFSET).then_some(Self {
+            term,
+            offset,
+            branch,
+        })
+    }
+}
 
 /// A position, and the branches that led to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

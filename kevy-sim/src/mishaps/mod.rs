@@ -40,10 +40,8 @@ pub const OPERATIONS: &[Operation] = &[
 pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] =
     &[(kevy_elect::Mutation::ElectPastBetter, "elect-past-better")];
 /// The same with scopes.
-pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] = &[
-    (kevy_scope::Mutation::ElectPastBetter, "elect-past-better"),
-    (kevy_scope::Mutation::SkipSpool, "skip-spool"),
-];
+pub const SCOPE_MUTATIONS: &[(kevy_scope::Mutation, &str)] =
+    &[(kevy_scope::Mutation::SkipSpool, "skip-spool")];
 
 const PREFIXES: [&str; 4] = ["a:", "b:", "c:", "other:"];
 /// Simulated time within which a group whose members all run has writers, and equal copies.

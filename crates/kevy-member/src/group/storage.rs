@@ -88,7 +88,7 @@ impl Storage {
     /// Begins another file of unreplicated keys.
     pub(super) fn new_file(&mut self, now: UnixMillis) -> SavedKeys {
         let file = SavedKeys {
-            number: (now.0.max(0) as u64).max(self.last_number + 1),
+            number: (now.0.max(0) as u64).max(self.last_number.saturating_add(1)),
             keys: 0,
             bytes: 0,
         };
@@ -109,7 +109,11 @@ impl Storage {
         }
         let is_small = |saved: &[SavedKeys]| {
             saved.len() <= SMALL_FILES.0
-                && saved.iter().map(|file| file.bytes).sum::<u64>() <= SMALL_FILES.1
+                && saved
+                    .iter()
+                    .map(|file| file.bytes)
+                    .fold(0, u64::saturating_add)
+                    <= SMALL_FILES.1
         };
         // A file without a size is still being written, and may turn out to be needless.
         while let complete = self

@@ -16,7 +16,6 @@ use world::Violation;
 #[test]
 fn no_reachable_state_breaks_an_invariant() {
     for scene in SCENES {
-        let t = std::time::Instant::now(); //DBG
         let found = scene.explore(Mutation::None, true);
         println!("{}: {} states", scene.name, found.states);
         let writers: String = found
@@ -24,16 +23,6 @@ fn no_reachable_state_breaks_an_invariant() {
             .iter()
             .map(|writer| id(*writer).to_string())
             .collect();
-        println!(
-            "     {:?} {writers}/{} {:?} {:?}",
-            t.elapsed(),
-            scene.writers,
-            found.violation,
-            found.story
-        );
-        if true {
-            continue;
-        } //DBG
         assert_eq!(found.violation, None, "{}: {:?}", scene.name, found.story);
         assert_eq!(writers, scene.writers, "{}", scene.name);
     }
@@ -106,11 +95,6 @@ fn every_mutant_is_caught_in_its_scene() {
             .iter()
             .find(|scene| scene.name == *name)
             .expect("a scene");
-        let f = scene.explore(*mutant, false);
-        println!("{mutant:?} {violation:?} {:?} {}", f.violation, f.states);
-        if true {
-            continue;
-        } //DBG
         assert_eq!(
             scene.explore(*mutant, false).violation,
             Some(*violation),

@@ -325,7 +325,10 @@ impl Member {
             ("scope_follower_lag", lags.sum::<u64>().to_string()),
             (
                 "scope_unreplicated_keys",
-                saved().map(|saved| saved.keys).sum::<u64>().to_string(),
+                saved()
+                    .map(|saved| saved.keys)
+                    .fold(0, u64::saturating_add)
+                    .to_string(),
             ),
             (
                 "scope_unreplicated_files",

@@ -48,7 +48,6 @@ fn election_config(router: &Router, config: &MemberConfig) -> Config {
         (Mutation::TakeOverStale, Bug::TakeOverStale),
         (Mutation::IgnorePrefixes, Bug::IgnoreShapes),
         (Mutation::SkipMerge, Bug::SkipMerge),
-        (Mutation::ElectPastBetter, Bug::ElectPastBetter),
     ];
     let kevy_scope::Timing {
         beat,
