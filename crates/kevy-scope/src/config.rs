@@ -145,4 +145,6 @@ pub enum Mutation {
     IgnorePrefixes,
     /// A scope opens without the keys of a prefix that was removed from the table.
     SkipMerge,
+    /// A full sync overwrites the old copy as it arrives.
+    SkipSpool,
 }
