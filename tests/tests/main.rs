@@ -30,6 +30,7 @@ mod replication;
 mod restarts;
 mod rust_client;
 mod sample_files;
+mod scope_flushes;
 mod scope_followers;
 mod scope_upgrade;
 mod scopes;

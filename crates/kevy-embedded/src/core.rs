@@ -140,9 +140,13 @@ impl Core {
     /// Whether a reader of the effects may lack the keys from which a command computes its result.
     #[inline]
     pub(crate) fn needs_values(&self) -> bool {
-        self.member.is_some()
-            || self.scopes.is_some()
-            || self.writer.as_deref().is_some_and(Writer::needs_values)
+        self.member.is_some() || self.scopes.is_some() || self.replica_needs_values()
+    }
+
+    /// The same for replicas alone. Such a replica cannot apply a scoped effect either.
+    #[inline]
+    pub(crate) fn replica_needs_values(&self) -> bool {
+        self.writer.as_deref().is_some_and(Writer::needs_values)
     }
 
     /// A shard's share of the memory; 0 if there is no limit.

@@ -87,9 +87,10 @@ impl<'a> Held<'a> {
             is_read: false,
             now: core.clock.now(),
         };
-        let needs_values = core.needs_values();
+        let (needs_values, needs_keys) = (core.needs_values(), core.replica_needs_values());
         for (_, shard) in held.shards() {
             shard.keyspace.allow_derived_effects(!needs_values);
+            shard.keyspace.allow_scoped_effects(!needs_keys);
             shard.keyspace.set_rename_by_name(if needs_values {
                 RenameByName::Never
             } else {
@@ -134,17 +135,22 @@ impl<'a> Held<'a> {
         if !self.ordered.is_empty() {
             return self.for_each_ordered(take);
         }
-        // Each shard has a copy of a flush or a swap. It ends the call, because transactions refuse such commands.
-        let mut keyless = None;
-        for effects in self.effects() {
-            effects
-                .encoded()
-                .walk(|effect, encoded| match key_of_effect(effect) {
-                    Some(_) => take(Requests::encoded(1, encoded)),
-                    None => _ = keyless.get_or_insert_with(|| encoded.to_vec()),
+        // Each shard has a copy of each flush or swap. A round hands out what precedes the next one, and then one copy.
+        for round in 0..usize::MAX {
+            let mut keyless = None;
+            for effects in self.effects() {
+                let mut passed = 0;
+                effects.encoded().walk(|effect, encoded| {
+                    let has_key = key_of_effect(effect).is_some();
+                    if passed == round && has_key {
+                        take(Requests::encoded(1, encoded));
+                    } else if passed == round {
+                        keyless.get_or_insert_with(|| encoded.to_vec());
+                    }
+                    passed += usize::from(!has_key);
                 });
-        }
-        if let Some(encoded) = keyless {
+            }
+            let Some(encoded) = keyless else { return };
             take(Requests::encoded(1, &encoded));
         }
     }

@@ -24,6 +24,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use foldhash::quality::FixedState;
 pub(crate) use random::draw_to_front;
+pub(crate) use scan::spread_ranges;
 pub(crate) use segment::Fingerprint;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
 

@@ -9,5 +9,6 @@ mod keyspace_snapshot;
 mod large_values;
 mod readable;
 mod runner;
+mod scoped_effects;
 mod scripts;
 mod stream_model;

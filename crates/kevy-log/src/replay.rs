@@ -1,10 +1,10 @@
 //! Carries out what a log says.
 
 use bytes::BytesMut;
-use kevy_engine::commands::CommandIndex;
+use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
 use kevy_engine::keyspace::Access;
 use kevy_engine::{Command, Context, Effects, Keyspace};
-use kevy_proto::log::{Requests, derived_request, is_label, split_effect};
+use kevy_proto::log::{Requests, SCOPED, derived_request, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
 use std::sync::LazyLock;
@@ -38,7 +38,10 @@ impl<'a> Effect<'a> {
         let args = derived_request(args).unwrap_or(args);
         Ok(Self {
             database,
-            command: COMMANDS.find(args)?,
+            command: match args.at(0) {
+                SCOPED => SCOPED_EFFECT,
+                _ => COMMANDS.find(args)?,
+            },
             args,
         })
     }

@@ -6,10 +6,10 @@ use kevy_engine::keyspace::{
 };
 use kevy_engine::{Effects, Keyspace};
 use kevy_log::Effect;
-use kevy_proto::log::{self, Entries, Requests, key_of_effect, push_effects, split_effect};
+use kevy_proto::log::{self, Entries, Requests, Scoped, key_of_effect, push_effects, split_effect};
 use kevy_proto::resp::Args;
 use kevy_proto::time::Now;
-use kevy_scope::{ScopeIndex, ScopeTable};
+use kevy_scope::{ScopeIndex, ScopeTable, UNSCOPED};
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
@@ -31,6 +31,10 @@ pub trait Stores {
 
     /// Takes the effects that were emitted for a store.
     fn record(&mut self, index: usize);
+
+    /// Begins or ends a flush or a swap, which is applied and recorded in every store.
+    #[doc(hidden)]
+    fn set_flushing(&mut self, _is_flushing: bool) {}
 
     /// Locks all stores, and gives each of them `foreign`.
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys);
@@ -241,7 +245,7 @@ impl Keys<'_> {
     fn apply_effect(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
         let key = key_of(effect).filter(|key| self.table.lookup(key) == Some(self.scope));
         let Some(key) = key else {
-            return false;
+            return self.apply_scoped(effect, replayer);
         };
         let index = self.stores.index_of(key);
         let (keyspace, effects) = self.stores.get(index);
@@ -251,6 +255,39 @@ impl Keys<'_> {
         effects.emit_again(effect);
         self.stores.record(index);
         true
+    }
+
+    /// Applies a flush or a swap, if it selects exactly the keys of this scope.
+    #[cold]
+    fn apply_scoped(&mut self, effect: Args<'_>, replayer: &mut Replayer) -> bool {
+        let (Some(scoped), Ok(parsed)) = (Scoped::parse(effect), Effect::parse(effect)) else {
+            return false;
+        };
+        let stems = self.table.iter().map(|(of, _)| stem(self.table, of));
+        let mut stems = stems.chain(scoped.rules().map(|(prefix, _)| prefix));
+        if stems.any(|of| scoped.selects(of) != (self.table.lookup(of) == Some(self.scope))) {
+            return false;
+        }
+        self.stores.set_flushing(true);
+        let is_applied = (0..self.stores.count()).all(|index| {
+            // The keyspace emits the form that the host's own readers need.
+            let (keyspace, effects) = self.stores.get(index);
+            let applied = replayer
+                .inner
+                .apply_effect(keyspace, effects, parsed, self.now);
+            self.stores.record(index);
+            applied.is_ok()
+        });
+        self.stores.set_flushing(false);
+        is_applied
+    }
+}
+
+/// What all keys of a scope begin with.
+pub(crate) fn stem(table: &ScopeTable, scope: ScopeIndex) -> &[u8] {
+    match table.scope(scope).prefix.as_str() {
+        UNSCOPED => b"",
+        prefix => prefix.as_bytes(),
     }
 }
 

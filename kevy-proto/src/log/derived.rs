@@ -18,7 +18,7 @@ pub fn derived_request(effect: Args<'_>) -> Option<Args<'_>> {
 }
 
 /// Whether an encoded entry reads keys that a reader may keep elsewhere, or not at all. Every reader keeps the two keys of a `RENAME`
-/// within one slot together.
+/// within one slot together. A scoped effect counts too, because it does not name its keys.
 #[doc(hidden)]
 pub fn needs_other_keys(entry: &[u8]) -> bool {
     let Some(Ok(Entry::Effects(effects) | Entry::Part(_, effects))) = Entries::of(entry).next()
@@ -30,7 +30,7 @@ pub fn needs_other_keys(entry: &[u8]) -> bool {
         let (_, effect) = split_effect(effect);
         needs |= match effect.at(0) {
             b"RENAME" => slot_of(effect.at(1)) != slot_of(effect.at(2)),
-            name => name == DERIVE,
+            name => name == DERIVE || name == super::SCOPED,
         };
     });
     needs
@@ -65,6 +65,7 @@ mod tests {
             ("@3 DERIVE b COPY a b", true),
             ("@3 RENAME a b", true),
             ("RENAME {a}1 {a}2", false),
+            ("@3 SCOPED +a - FLUSHDB", true),
             ("SET DERIVE 1", false),
         ] {
             let mut entry = BytesMut::new();

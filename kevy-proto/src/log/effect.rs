@@ -29,7 +29,7 @@ pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
 pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(request);
     match request.at(0) {
-        b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB" | b"FUNCTION" => None,
+        b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB" | b"FUNCTION" | super::SCOPED => None,
         b"XGROUP" | b"PFDEBUG" => request.get(2),
         _ => request.get(1),
     }

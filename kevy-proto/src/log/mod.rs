@@ -28,6 +28,7 @@ mod entry;
 mod frame;
 mod frames;
 mod label;
+mod scoped;
 mod segment;
 
 pub use derived::{DERIVE, derived_request, needs_other_keys};
@@ -46,6 +47,8 @@ pub use frame::{
 };
 pub use frames::{Frames, SegmentEnd};
 pub use label::{LABEL, is_label, without_labels};
+#[doc(hidden)]
+pub use scoped::{SCOPED, Scoped};
 pub use segment::{FileKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
 
 /// The checksum of everything kevy writes: CRC-32C (Castagnoli), as iSCSI and ext4 use it.

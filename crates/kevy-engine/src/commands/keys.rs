@@ -3,11 +3,12 @@
 use super::columns::in_group;
 use super::is_option;
 use crate::glob;
-use crate::keyspace::{Cursor, Entry, ExpiryMode, HIDDEN_AT, Keyspace};
+use crate::keyspace::{Cursor, Entry, ExpiryMode, ForeignKeys, HIDDEN_AT, Keyspace};
 use crate::number::{database_below, integer};
 use crate::{Command, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+use kevy_proto::log::{MAX_DATABASES, Scoped};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -112,6 +113,18 @@ pub(super) const COMMANDS: &[Command] = &[
     .of(Kind::SwapDatabases)
     .with(Flags::DANGEROUS),
 ];
+
+/// Applies a [`Scoped`] effect. It belongs to no family, so no client can name it.
+#[doc(hidden)]
+pub const SCOPED_EFFECT: &Command = &Command {
+    name: "scoped",
+    arity: -2,
+    flags: Flags::WRITE,
+    keys: Keys::None,
+    placement: Placement::EveryShard(Join::Same),
+    run: scoped,
+    ..in_group("server")
+};
 
 fn keys(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let filter = Filter {
@@ -265,6 +278,24 @@ fn swapdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let pair = [index(1)?, index(2)?];
     if pair[0] != pair[1] {
         cx.keyspace.swap_databases(pair, cx.effects);
+    }
+    cx.reply.ok();
+    Ok(())
+}
+
+fn scoped(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
+    let scoped = Scoped::parse(args).ok_or(ErrorReply::Syntax)?;
+    let spared = &ForeignKeys::new(scoped.rules().map(|(of, is_spared)| (of.into(), is_spared)));
+    let (request, selected) = (scoped.request(), cx.keyspace.database());
+    let index = |at| database_below(request.at(at), MAX_DATABASES);
+    match (request.at(0), request.len()) {
+        (b"FLUSHALL", 1) => cx.keyspace.flush_except(spared, None, cx.effects),
+        (b"FLUSHDB", 1) => cx.keyspace.flush_except(spared, Some(selected), cx.effects),
+        (b"SWAPDB", 3) if index(1)? != index(2)? => {
+            let pair = [index(1)?, index(2)?];
+            cx.keyspace.swap_except(spared, pair, cx.effects);
+        }
+        _ => return Err(ErrorReply::Syntax),
     }
     cx.reply.ok();
     Ok(())

@@ -31,7 +31,7 @@ mod string;
 pub use generic::copy_database;
 pub(crate) use hash::field_expiry::DeadlineChange;
 pub use index::CommandIndex;
-pub use keys::scan_count;
+pub use keys::{SCOPED_EFFECT, scan_count};
 pub use sort::{sort_follows_patterns, sort_prefixes, sort_reach};
 pub(crate) use stream::{awaited_group, group_has_news, stream_blocks};
 pub use stream::{claims_idle_entries, has_idle_entries, request_for_stream};

@@ -139,14 +139,20 @@ impl Keyspace {
         if self.others.is_empty() && !self.is_staging_elsewhere() {
             return self.discard_all();
         }
-        self.cancel_stagings_of_flushed();
+        let selected = self.database;
+        self.cancel_stagings_of_flushed(|database, _| database == selected);
+        self.discard_table();
+        self.count_shares();
+    }
+
+    /// The same, for a caller that sees to the stagings and the shares.
+    pub(super) fn discard_table(&mut self) {
         let mut database = self.take_database();
         self.note_flush_for_dumps(self.database, &mut database);
         match &mut self.capture {
             Some(capture) if database.snapshot.is_some() => capture.flushed.push(*database),
             Some(_) | None => self.throw_away_database(database),
         }
-        self.count_shares();
     }
 
     /// Removes all keys, and gives up a snapshot of them.

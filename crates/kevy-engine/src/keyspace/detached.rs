@@ -2,6 +2,7 @@
 
 use super::{Access, Entry, Keyspace};
 use crate::Effects;
+use crate::segmented::Place;
 use crate::value::stream::times;
 use kevy_proto::time::UnixMillis;
 
@@ -82,16 +83,20 @@ impl Keyspace {
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;
+        Some(Detached {
+            database: self.database,
+            entry: self.take_at(hash, place)?,
+            access: None,
+        })
+    }
+
+    pub(super) fn take_at(&mut self, hash: u64, place: Place) -> Option<Entry> {
         let mut entry = self.unlink(hash, place)?;
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.finish(&mut entry);
         }
         self.finish_for_dumps(&mut entry);
-        Some(Detached {
-            database: self.database,
-            entry,
-            access: None,
-        })
+        Some(entry)
     }
 
     /// Removes an entry, even if its time has come; says whether there was one.

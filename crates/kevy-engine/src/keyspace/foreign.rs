@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignKeys {
     /// Longest first.
-    prefixes: Vec<(Vec<u8>, bool)>,
+    pub(super) prefixes: Vec<(Vec<u8>, bool)>,
 }
 
 impl ForeignKeys {
@@ -20,10 +20,15 @@ impl ForeignKeys {
     }
 
     #[inline]
-    fn contains(&self, key: &[u8]) -> bool {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
         let mut prefixes = self.prefixes.iter();
         let found = prefixes.find(|(prefix, _)| key.starts_with(prefix));
         found.is_some_and(|(_, is_foreign)| *is_foreign)
+    }
+
+    /// The prefixes, and the empty one. Every key is treated as the longest of these that it begins with.
+    pub(super) fn stems(&self) -> impl Iterator<Item = &[u8]> {
+        self.prefixes.iter().map(|of| &of.0[..]).chain([&b""[..]])
     }
 
     pub(super) fn prefix_count(&self) -> usize {
@@ -74,7 +79,7 @@ impl Keyspace {
     /// Removes all keys that are not foreign, and emits that.
     pub(crate) fn flush(&mut self, effects: &mut Effects) {
         if self.spares_foreign() {
-            return self.delete_own(|_| true, effects);
+            return self.flush_except(&self.foreign.clone(), None, effects);
         }
         self.clear();
         effects.in_database(0, |effects| effects.emit(&[b"FLUSHALL"]));
@@ -84,30 +89,18 @@ impl Keyspace {
     pub(crate) fn flush_database(&mut self, effects: &mut Effects) {
         let selected = self.database;
         if self.spares_foreign() {
-            return self.delete_own(|database| database == selected, effects);
+            return self.flush_except(&self.foreign.clone(), Some(selected), effects);
         }
         self.discard_database();
         effects.in_database(selected, |effects| effects.emit(&[b"FLUSHDB"]));
     }
 
-    fn delete_own(&mut self, is_flushed: impl Fn(u32) -> bool, effects: &mut Effects) {
-        let own = self.keys_where(|number, of| is_flushed(number) && !self.is_foreign(of.key()));
-        self.in_database(self.database, |keyspace| {
-            for (database, key) in own {
-                keyspace.select(database);
-                keyspace.delete(&key);
-                effects.in_database(database, |effects| effects.emit(&[b"DEL", &key]));
-            }
-        });
-    }
-
     /// Exchanges the keys of two databases that are not foreign, and emits that.
     pub(crate) fn swap_databases(&mut self, pair: [u32; 2], effects: &mut Effects) {
         if self.spares_foreign() {
-            let foreign = self.foreign.clone();
-            return self.swap_keys(pair, |key| !foreign.contains(key), effects);
+            return self.swap_except(&self.foreign.clone(), pair, effects);
         }
-        self.cancel_stagings_of_swapped(pair);
+        self.cancel_stagings_of_swapped(pair, |_| true);
         self.exchange_databases(pair[0], pair[1]);
         let [mut one, mut other] = [itoa::Buffer::new(); 2];
         let (one, other) = (one.format(pair[0]), other.format(pair[1]));

@@ -39,6 +39,7 @@ mod object;
 mod part_expiry;
 mod prefetch;
 mod rename;
+mod scoped;
 mod search;
 mod snapshot;
 mod staging;
@@ -164,6 +165,7 @@ pub struct Keyspace {
     bin: garbage::Bin,
     rename_by_name: RenameByName,
     deriving: derived::Deriving,
+    scoped: scoped::Form,
     large_value_bytes: usize,
     stagings: Option<Box<staging::Stagings>>,
     /// Empty between commands.
@@ -211,6 +213,7 @@ impl Keyspace {
             bin: garbage::Bin::default(),
             rename_by_name: RenameByName::default(),
             deriving: derived::Deriving::default(),
+            scoped: scoped::Form::default(),
             large_value_bytes: LARGE_VALUE_BYTES,
             stagings: None,
             borrowed: Vec::new(),

@@ -288,32 +288,35 @@ impl Keyspace {
         incoming.any(|of| of.database != self.database)
     }
 
-    /// The selected database is flushed, and its staging keys with it.
-    pub(super) fn cancel_stagings_of_flushed(&mut self) {
-        let database = self.database;
-        self.cancel_stagings_from(&[database]);
+    /// Keys are flushed, by their database and name, and such staging keys with them.
+    pub(super) fn cancel_stagings_of_flushed(&mut self, is_flushed: impl Fn(u32, &[u8]) -> bool) {
+        self.cancel_stagings_from(&is_flushed);
         if let Some(stagings) = &mut self.stagings {
             let flushed = stagings
                 .incoming
-                .extract_if(.., |of| of.database == database);
+                .extract_if(.., |of| is_flushed(of.database, &of.key.name));
             flushed.for_each(|of| of.key.cancel());
         }
     }
 
-    /// Two databases are swapped, and their staging keys with them.
-    pub(super) fn cancel_stagings_of_swapped(&mut self, pair: [u32; 2]) {
-        self.cancel_stagings_from(&pair);
+    /// The keys of two databases that `selects` accepts are swapped, and such staging keys with them.
+    pub(super) fn cancel_stagings_of_swapped(
+        &mut self,
+        pair: [u32; 2],
+        selects: impl Fn(&[u8]) -> bool,
+    ) {
+        self.cancel_stagings_from(|database, key| pair.contains(&database) && selects(key));
         for incoming in self.stagings.iter_mut().flat_map(|of| &mut of.incoming) {
-            if let Some(at) = pair.iter().position(|of| *of == incoming.database) {
+            if pair.contains(&incoming.database) && selects(&incoming.key.name) {
                 incoming.key.cancel();
-                incoming.database = pair[1 - at];
+                incoming.database = pair[usize::from(incoming.database == pair[0])];
             }
         }
     }
 
-    fn cancel_stagings_from(&mut self, databases: &[u32]) {
+    fn cancel_stagings_from(&mut self, is_gone: impl Fn(u32, &[u8]) -> bool) {
         let outgoing = self.stagings.iter().flat_map(|of| &of.outgoing);
-        let outgoing = outgoing.filter(|of| databases.contains(&of.database));
+        let outgoing = outgoing.filter(|of| is_gone(of.database, &of.from));
         outgoing.for_each(|of| of.key.cancel());
         self.forget_ended_stagings();
     }

@@ -1,8 +1,8 @@
-//! What the keys under each prefix of the [`ForeignKeys`](super::ForeignKeys) come to.
+//! What the keys under each prefix of the [`ForeignKeys`] come to.
 //!
 //! Every change of an entry is announced. So whatever the totals gain until the next announcement belongs to that key's prefix.
 
-use super::{Entry, Keyspace};
+use super::{Entry, ForeignKeys, Keyspace};
 use crate::segmented::Place;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -109,6 +109,27 @@ impl Keyspace {
         }
     }
 
+    /// To be called before any keys are removed at once. Returns false if keys have several prefixes, so that they must be counted again.
+    pub(super) fn attribute_to_only_prefix(&mut self) -> bool {
+        self.settle_shares(0);
+        self.shares.as_mut().is_none_or(|shares| {
+            let mut used = (0..).zip(&shares.by_prefix).filter(|(_, of)| of.keys > 0);
+            shares.changing = used.next().map_or(0, |(at, _)| at);
+            used.next().is_none()
+        })
+    }
+
+    /// Whether the counts allow for a key that is among `keys`, or for one that is not.
+    pub(super) fn may_hold(&mut self, keys: &ForeignKeys, is_among: bool) -> bool {
+        self.settle_shares(0);
+        let has_keys = |stem| {
+            let shares = self.shares.as_ref();
+            shares.is_none_or(|of| of.by_prefix[self.foreign.position(stem)].keys > 0)
+        };
+        let mut stems = keys.stems().chain(self.foreign.stems());
+        stems.any(|stem| keys.contains(stem) == is_among && has_keys(stem))
+    }
+
     /// Books the changes so far. Those that follow are of the prefix `next`.
     #[inline(never)]
     pub(super) fn settle_shares(&mut self, next: usize) {
@@ -158,7 +179,6 @@ mod tests {
     use super::*;
     use crate::Context;
     use crate::commands::CommandIndex;
-    use crate::keyspace::ForeignKeys;
     use alloc::format;
     use kevy_proto::resp::{Encoder, RequestBuffer, RespVersion};
     use kevy_proto::rng::Rng;

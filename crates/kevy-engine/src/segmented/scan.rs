@@ -1,7 +1,8 @@
 //! The entries of a table in the order of their hashes, some at a time.
 
-use super::{KEYS_AHEAD, Keyed, POSITIONS, SegmentedTable, position};
+use super::{KEYS_AHEAD, Keyed, POSITION_BITS, POSITIONS, SPLIT_ABOVE, SegmentedTable, position};
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// The most segments that one step of a scan looks into for each entry wanted: a bound where most are empty.
 const SEGMENTS_PER_ENTRY: usize = 10;
@@ -49,6 +50,34 @@ impl<E: Keyed> SegmentedTable<E> {
         here.sort_unstable_by_key(|(position, _)| *position);
         (here, after)
     }
+
+    /// The hashes of the entries within a range of positions that `selects` accepts.
+    pub(crate) fn hashes_within(
+        &self,
+        mut range: Range<u64>,
+        selects: impl Fn(&E) -> bool,
+    ) -> Vec<u64> {
+        let mut found = Vec::new();
+        while !range.is_empty() {
+            let (entries, after) = self.segment_at(range.start);
+            entries.iter().for_each(Keyed::prefetch_key);
+            let selected = entries.iter().filter(|entry| selects(entry));
+            let hashes = selected.map(|entry| self.hash(entry.key()));
+            found.extend(hashes.filter(|hash| range.contains(&position(*hash))));
+            range.start = after;
+        }
+        found
+    }
+}
+
+/// Divides all positions into ranges of about one segment of a table with `len` entries. Successive ranges lie far apart, because
+/// a table that is filled in hash order cannot split its first segments.
+pub(crate) fn spread_ranges(len: usize) -> impl Iterator<Item = Range<u64>> {
+    let count = len.div_ceil(SPLIT_ABOVE).next_power_of_two() as u64;
+    (0..count).map(move |number| {
+        let start = number.reverse_bits() >> (u64::BITS - POSITION_BITS);
+        start..start + POSITIONS / count
+    })
 }
 
 /// Keeps the first `wanted` of `here` and those at the same position as the last of these; says what comes next.

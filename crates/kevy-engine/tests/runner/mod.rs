@@ -1,10 +1,10 @@
 //! Runs commands on a keyspace at a fixed time, and replays effects.
 
 use bytes::BytesMut;
-use kevy_engine::commands::CommandIndex;
+use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Context, Effects, Keyspace};
-use kevy_proto::log::{derived_request, split_effect};
+use kevy_proto::log::{SCOPED, derived_request, split_effect};
 use kevy_proto::resp::{Args, Encoder, RespVersion};
 use kevy_proto::time::{Instant, Now, UnixMillis};
 use std::sync::LazyLock;
@@ -35,7 +35,10 @@ pub(crate) fn run_at(
         now,
         wait: None,
     };
-    let command = COMMANDS.find(args).expect("a command");
+    let command = match args.at(0) {
+        SCOPED => SCOPED_EFFECT,
+        _ => COMMANDS.find(args).expect("a command"),
+    };
     context.run(command, args).is_ok()
 }
 

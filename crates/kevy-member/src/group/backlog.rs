@@ -5,11 +5,12 @@
 use super::context::Context;
 use super::feeds::{Logged, scope_of};
 use crate::LinkId;
-use crate::keys::entries_of;
+use crate::keys::{entries_of, stem};
 use bytes::{Bytes, BytesMut};
 use kevy_log::{BacklogReader, DiskOperation, DiskResult, DiskTask, Journal};
 use kevy_proto::domain::Position;
-use kevy_proto::log::push_selected_effects;
+use kevy_proto::log::{Requests, SCOPED, Scoped, push_encoded_effects, push_request, split_effect};
+use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_scope::{ScopeIndex, ScopeTable};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -68,13 +69,41 @@ fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
     if let Some(requests) = entries_of(entry).next() {
         requests.for_each(|effect| has_others |= scope_of(table, effect) != Some(scope));
         if has_others {
-            push_selected_effects(&mut selected, &requests, |effect| {
-                scope_of(table, effect) == Some(scope)
+            let (mut count, mut effects) = (0, BytesMut::new());
+            requests.walk(|effect, encoded| {
+                if scope_of(table, effect) == Some(scope) {
+                    effects.extend_from_slice(encoded);
+                    count += 1;
+                } else if let Some(narrowed) = narrow(table, scope, effect) {
+                    push_request(&mut effects, narrowed.args());
+                    count += 1;
+                }
             });
+            push_encoded_effects(&mut selected, &Requests::encoded(count, &effects));
             return selected.freeze();
         }
     }
     entry.clone()
+}
+
+/// If `effect` flushes or swaps `scope`: the same for no other scope, because each has its own stream.
+fn narrow(table: &ScopeTable, scope: ScopeIndex, effect: Args<'_>) -> Option<RequestBuffer> {
+    let (scoped, own) = (Scoped::parse(effect)?, stem(table, scope));
+    scoped.selects(own).then(|| {
+        let tag = effect
+            .iter()
+            .take(effect.len() - split_effect(effect).1.len());
+        let mut narrowed = RequestBuffer::from_slices(tag.chain([SCOPED]));
+        let stems = table.iter().map(|(other, _)| stem(table, other));
+        let inner = stems.filter(|other| !other.is_empty() && other.starts_with(own));
+        for prefix in inner.chain([&b""[..]]) {
+            narrowed.push(&Scoped::rule(prefix, prefix != own).collect::<Vec<_>>());
+        }
+        for word in scoped.request().iter() {
+            narrowed.push(word);
+        }
+        narrowed
+    })
 }
 
 /// Takes records until they have `most_bytes`.
@@ -172,7 +201,7 @@ impl Context {
                     .map(|(record, is_selected)| {
                         if !std::mem::replace(is_selected, true) {
                             let selected = select(table, scope, &record.entry);
-                            *bytes -= record.entry.len() - selected.len();
+                            *bytes = *bytes - record.entry.len() + selected.len();
                             record.entry = selected;
                         }
                         (record.position, record.entry.clone())

@@ -4,9 +4,10 @@
 //! each of these scopes, and leaves it here for the member.
 
 use super::table::shapes;
+use crate::keys::stem;
 use bytes::Bytes;
 use kevy_proto::domain::{Note, Position, Shape};
-use kevy_proto::log::{is_label, key_of_effect};
+use kevy_proto::log::{Scoped, is_label, key_of_effect};
 use kevy_proto::resp::Args;
 use kevy_scope::{ScopeIndex, ScopeTable};
 use parking_lot::Mutex;
@@ -120,11 +121,16 @@ impl Feeds {
         }
     }
 
-    /// Adds the scope of an effect to `changed`.
+    /// Adds the scopes of an effect to `changed`.
     #[inline]
     pub fn note(&self, effect: Args<'_>, changed: &mut Changed) {
         if let Some(scope) = scope_of(&self.table, effect) {
             changed.all |= 1 << scope.index();
+        } else if let Some(scoped) = Scoped::parse(effect) {
+            for (scope, _) in self.table.iter() {
+                changed.all |=
+                    u128::from(scoped.selects(stem(&self.table, scope))) << scope.index();
+            }
         }
     }
 
@@ -300,7 +306,7 @@ impl Feed {
     }
 }
 
-/// The scope whose followers get an effect.
+/// The scope whose followers get an effect on one key.
 #[inline]
 pub(super) fn scope_of(table: &ScopeTable, effect: Args<'_>) -> Option<ScopeIndex> {
     table.lookup(key_of_effect(effect).filter(|_| !is_label(effect))?)

@@ -11,7 +11,7 @@ use kevy_engine::keyspace::is_staging_key;
 use kevy_engine::number::parse_i64;
 use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::log::split_effect;
+use kevy_proto::log::{Scoped, split_effect};
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
 
@@ -97,11 +97,16 @@ impl Clients {
     ) {
         let (database, effect) = split_effect(effect);
         let Some(key) = key_of(effect) else {
-            let is_named = |of: u32, at| parse_i64(effect.at(at)) == Some(of.into());
-            return self.note_replaced(env, stores, id, |of| match effect.at(0) {
-                b"FLUSHDB" => of == database,
-                b"SWAPDB" => is_named(of, 1) || is_named(of, 2),
-                _ => true,
+            let scoped = Scoped::parse(effect);
+            let request = scoped.map_or(effect, Scoped::request);
+            let is_named = |of: u32, at| parse_i64(request.at(at)) == Some(of.into());
+            return self.note_replaced(env, stores, id, |of| {
+                let is_in_database = match request.at(0) {
+                    b"FLUSHDB" => of.database == database,
+                    b"SWAPDB" => is_named(of.database, 1) || is_named(of.database, 2),
+                    _ => true,
+                };
+                is_in_database && scoped.is_none_or(|scoped| scoped.selects(of.key))
             });
         };
         self.note_changed(env, stores, (id, KeyRef::new(database, key)), effect, cause);
@@ -154,18 +159,21 @@ impl Clients {
         self.invalidate_readers(stores, id, key, cause);
     }
 
-    /// All keys of some databases of a store are gone, or were replaced.
+    /// All keys of some databases or scopes of a store are gone, or were replaced.
     pub(crate) fn note_replaced(
         &mut self,
         env: &Env,
         stores: &mut Stores,
         id: ShardId,
-        is_replaced: impl Fn(u32) -> bool,
+        is_replaced: impl Fn(KeyRef<'_>) -> bool,
     ) {
         let store = stores.get(id);
         store.hit_replaced(&is_replaced, env.now());
         store.tracking.forget_readers();
-        let awaited = store.waiters.keys().filter(|key| is_replaced(key.database));
+        let awaited = store
+            .waiters
+            .keys()
+            .filter(|key| is_replaced(key.borrowed()));
         awaited.for_each(|key| self.blocking.note_ready(id, key.borrowed()));
     }
 

@@ -64,7 +64,10 @@ impl Stores {
     }
 
     /// Begins or ends a command that changes whole databases in every store.
-    pub(crate) fn set_flushing(&mut self, is_flushing: bool) {
+    pub(crate) fn set_flushing(&mut self, env: &Env, is_flushing: bool) {
+        if is_flushing {
+            self.choose_flush_form(env);
+        }
         self.committing.flush = is_flushing.then(|| self.next_barrier());
     }
 

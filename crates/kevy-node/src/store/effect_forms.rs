@@ -1,6 +1,7 @@
 //! Chooses whether effects state values or name the keys that those come from. That depends on who reads the effects.
 
-use super::Store;
+use super::{Store, Stores};
+use crate::base::Env;
 use kevy_config::Settings;
 use kevy_engine::keyspace::RenameByName;
 
@@ -18,6 +19,19 @@ pub(super) struct EffectForms {
 impl EffectForms {
     pub(super) fn configure(&mut self, settings: &Settings) {
         (self.has_scopes, self.replicates) = (settings.has_scopes(), settings.replicates());
+    }
+}
+
+impl Stores {
+    /// Chooses how the next flush or swap of scopes is logged. All stores must agree, although each drops its tap by itself.
+    pub(super) fn choose_flush_form(&mut self, env: &Env) {
+        let needs_keys = env.all_shards().any(|id| {
+            let store = self.get(id);
+            store.forms.needs_values || store.tap.is_some()
+        });
+        for id in env.all_shards() {
+            self.get(id).keyspace.allow_scoped_effects(!needs_keys);
+        }
     }
 }
 

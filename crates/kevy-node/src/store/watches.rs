@@ -122,9 +122,9 @@ impl Store {
     }
 
     /// Whole databases were emptied or replaced: a key that was not there, and is not, has not changed.
-    pub(crate) fn hit_replaced(&mut self, is_replaced: impl Fn(u32) -> bool, now: Now) {
+    pub(crate) fn hit_replaced(&mut self, is_replaced: impl Fn(KeyRef<'_>) -> bool, now: Now) {
         for (key, watched) in &self.watches.by_key {
-            if is_replaced(key.database)
+            if is_replaced(key.borrowed())
                 && (watched.existed || exists(&mut self.keyspace, key.borrowed(), now))
             {
                 for (_, connection) in &watched.watchers {

@@ -15,7 +15,7 @@ pub(super) enum LostKeys {
     None,
     /// Those of the records between the fork and this offset. The backlog bounds them.
     Listed(BTreeSet<Name>, u64),
-    /// The records are not known, so any key that differs.
+    /// The records are not known, or one is a flush or a swap, so any key that differs.
     Any,
 }
 
@@ -50,12 +50,16 @@ impl LostKeys {
                 Ok(records) if records.is_empty() => return false,
                 Ok(records) => {
                     *offset += records.len() as u64;
+                    let mut names_all = true;
                     records
                         .iter()
                         .flat_map(|(_, entry)| entries_of(entry))
                         .for_each(|requests| {
                             requests.for_each(|effect| {
-                                let name = Name::of_effect(effect).unwrap_or_default();
+                                let Some(name) = Name::of_effect(effect) else {
+                                    names_all = false;
+                                    return;
+                                };
                                 keys.insert(
                                     key_of_staged_rename(effect)
                                         .map(|to| Name::new(name.database, to))
@@ -63,6 +67,9 @@ impl LostKeys {
                                 );
                             });
                         });
+                    if !names_all {
+                        *self = Self::Any;
+                    }
                 }
                 Err(_) => *self = Self::Any,
             }

@@ -11,6 +11,7 @@ mod start;
 use super::context::Context;
 use super::heartbeats::Heartbeats;
 use super::scope::{Changes, Scope};
+use super::source::Source;
 use super::{Host, Recovered};
 use crate::keys::Keys;
 use crate::{Action, Durability, KeepAlives, Policy};
@@ -40,6 +41,8 @@ pub struct Member {
     view: Option<View>,
     /// When the elections are due even without news.
     elections_at: Instant,
+    /// The stores were told to log flushes and swaps key by key.
+    logs_each_key: bool,
     last_move: Option<MoveReport>,
     /// No scope is handed back by itself before this time.
     handback_from: Instant,
@@ -163,6 +166,7 @@ impl Member {
     /// Whether [`Member::work`] would do something. While the log cannot take writes, pass false for `may_write`.
     pub fn has_work(&self, may_write: bool) -> bool {
         matches!(self.phase, Phase::Surveying(_))
+            || self.logs_each_key != self.sends_full_sync()
             || (self.is_running()
                 && self
                     .scopes
@@ -172,6 +176,13 @@ impl Member {
 
     /// Takes one step of everything that needs the keys.
     pub fn work(&mut self, host: &mut dyn Host, may_write: bool, now: Now) {
+        // This precedes the first step of a full sync, which skips all earlier records.
+        if self.logs_each_key != self.sends_full_sync() {
+            self.logs_each_key = !self.logs_each_key;
+            for index in 0..host.count() {
+                host.get(index).0.suspend_scoped_effects(self.logs_each_key);
+            }
+        }
         if self.is_running() {
             if self
                 .scopes
@@ -187,6 +198,11 @@ impl Member {
             self.survey(host);
         }
         host.commit();
+    }
+
+    fn sends_full_sync(&self) -> bool {
+        let mut sources = self.scopes.iter().filter_map(Scope::source);
+        sources.any(Source::is_syncing)
     }
 
     /// Starts or stops the expiry and eviction of scopes.

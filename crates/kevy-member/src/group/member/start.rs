@@ -103,6 +103,7 @@ impl Member {
             files: Files::new(),
             view: None,
             elections_at: now,
+            logs_each_key: false,
             last_move: None,
             handback_from: now,
             suggested: vec![0; table.len()],

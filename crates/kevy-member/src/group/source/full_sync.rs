@@ -5,6 +5,8 @@
 //!
 //! The staging key of a `RENAME` is in the records only, so no walk finds it. A full sync cancels the stagings that are under way,
 //! and sends all effects of later ones.
+//!
+//! A swap moves keys across the walk, so the member has flushes and swaps logged key by key while it sends a full sync.
 
 use crate::LinkId;
 use crate::group::backlog::Gone;
@@ -125,9 +127,8 @@ impl FullSync {
             |key: &Name| self.cursor.has_passed(keys.stores, key) && !self.large.keys.contains(key);
         let mut unused = Effects::on();
         push_selected_effects(entries, requests, |effect| {
-            let Some(name) = Name::of_effect(effect) else {
-                return false;
-            };
+            let name =
+                Name::of_effect(effect).expect("scoped effects are suspended during a full sync");
             match key_of_staged_rename(effect) {
                 // The walk will find the value under its new name.
                 Some(to) if !was_sent(&Name::new(name.database, to)) => {

@@ -358,6 +358,10 @@ impl Source {
         ahead + cx.policy.outside_replicas >= cx.policy.min_replicas && (is_slow || is_absent)
     }
 
+    pub(super) fn is_syncing(&self) -> bool {
+        self.subscribers().any(Subscriber::is_syncing)
+    }
+
     pub(super) fn has_work(&self, cx: &Context) -> bool {
         self.subscribers().any(|subscriber| subscriber.has_work(cx))
     }

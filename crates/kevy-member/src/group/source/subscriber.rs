@@ -237,8 +237,12 @@ impl Subscriber {
         Ok(true)
     }
 
+    pub(super) fn is_syncing(&self) -> bool {
+        matches!(self.phase, Phase::Syncing(_))
+    }
+
     pub(in crate::group) fn has_work(&self, cx: &Context) -> bool {
-        matches!(self.phase, Phase::Syncing(_)) && cx.has_window(self.link)
+        self.is_syncing() && cx.has_window(self.link)
     }
 
     /// One step of the full sync.

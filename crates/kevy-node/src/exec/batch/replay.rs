@@ -370,7 +370,10 @@ impl Shard {
             self.replay_libraries(Target::Stream(epoch), effect);
             return false;
         }
-        self.stores.get(id).prepare_for_flush(self.env.now());
+        let store = self.stores.get(id);
+        store.prepare_for_flush(self.env.now());
+        // Only observers read the effects that a replica emits.
+        store.keyspace.allow_scoped_effects(true);
         if id == ShardId(0) {
             self.clients.invalidate_all_caches(&self.env);
         }

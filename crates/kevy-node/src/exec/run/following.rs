@@ -81,6 +81,18 @@ impl kevy_member::Stores for Lent<'_> {
         self.0.record_effects(ShardId(index as u16));
     }
 
+    fn set_flushing(&mut self, is_flushing: bool) {
+        let shard = &mut *self.0;
+        shard.stores.set_flushing(&shard.env, is_flushing);
+        if is_flushing {
+            for id in shard.env.all_shards() {
+                shard.stores.get(id).prepare_for_flush(shard.env.now());
+            }
+        } else {
+            shard.clients.invalidate_all_caches(&shard.env);
+        }
+    }
+
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
         (0..self.count()).for_each(|index| self.get(index).0.set_foreign_keys(foreign.clone()));
     }

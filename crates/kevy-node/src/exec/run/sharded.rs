@@ -51,7 +51,7 @@ impl Shard {
             now: self.env.now(),
         };
         let is_flush = command.is_write() && matches!(command.placement, Placement::EveryShard(_));
-        self.stores.set_flushing(is_flush);
+        self.stores.set_flushing(&self.env, is_flush);
         let mut latched = Latched {
             asker: self.exec.asker,
             shard: self,
@@ -59,7 +59,7 @@ impl Shard {
             is_flush,
         };
         let ran = executor::execute(&mut latched, &mut plan, request, out);
-        self.stores.set_flushing(false);
+        self.stores.set_flushing(&self.env, false);
         self.exec.plan = plan;
         if is_flush && ran.is_ok() {
             self.clients.invalidate_all_caches(&self.env);

@@ -1,0 +1,55 @@
+//! A scoped effect flushes or swaps only the keys under some prefixes: `SCOPED +bill: - SWAPDB 0 1`.
+//!
+//! Each *rule* is a sign and a prefix. A key is left alone if the rule with its longest prefix has a `-`.
+
+use super::split_effect;
+use crate::resp::Args;
+
+/// The first word of a scoped effect.
+#[doc(hidden)]
+pub const SCOPED: &[u8] = b"SCOPED";
+
+/// The parts of a scoped effect.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Scoped<'a> {
+    /// The rules, and then the request.
+    words: Args<'a>,
+    rule_count: usize,
+}
+
+impl<'a> Scoped<'a> {
+    /// `None` for any other effect.
+    #[inline]
+    pub fn parse(effect: Args<'a>) -> Option<Self> {
+        let (_, effect) = split_effect(effect);
+        let words = (effect.at(0) == SCOPED).then(|| effect.skip(1))?;
+        let rule_count = words
+            .iter()
+            .position(|word| !matches!(word, [b'+' | b'-', ..]))?;
+        Some(Self { words, rule_count })
+    }
+
+    /// The word of one rule.
+    pub fn rule(prefix: &[u8], is_spared: bool) -> impl Iterator<Item = u8> {
+        core::iter::once(if is_spared { b'-' } else { b'+' }).chain(prefix.iter().copied())
+    }
+
+    /// Each prefix, with whether its keys are left alone.
+    pub fn rules(self) -> impl Iterator<Item = (&'a [u8], bool)> {
+        let words = (0..self.rule_count).map(move |at| self.words.at(at));
+        words.map(|word| (&word[1..], word[0] == b'-'))
+    }
+
+    /// What is done to the selected keys.
+    pub fn request(self) -> Args<'a> {
+        self.words.skip(self.rule_count)
+    }
+
+    /// Whether the request applies to `key`.
+    pub fn selects(self, key: &[u8]) -> bool {
+        let matching = self.rules().filter(|(prefix, _)| key.starts_with(prefix));
+        let longest = matching.min_by_key(|(prefix, _)| key.len() - prefix.len());
+        longest.is_none_or(|(_, is_spared)| !is_spared)
+    }
+}

@@ -1,0 +1,60 @@
+//! Flushes and swaps on members with scopes, as real processes.
+
+use kevy_tests::members::Members;
+use kevy_tests::reply::Reply;
+
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+
+/// `a` writes `bill:` and `x:`, `b` writes a scope within the first, and `c` reads all.
+fn start() -> Members {
+    let members = Members::start_with_scopes(3, 2, ("bill:=a|b, x:=a|b, bill:eu:=b|a", ""), "");
+    for (writer, key) in [(A, "bill:1"), (A, "x:1"), (B, "bill:eu:1")] {
+        members.write(writer, &format!("SET {key} v"));
+    }
+    await_size(&members, 3);
+    members
+}
+
+fn await_size(members: &Members, keys: i64) {
+    for member in [A, B, C] {
+        members.await_reply(member, "DBSIZE", |reply| *reply == Reply::Integer(keys));
+    }
+}
+
+#[test]
+fn a_swap_of_two_scopes_is_applied_once_to_each_and_survives_restarts() {
+    let mut members = start();
+    members.write(A, "SWAPDB 0 1");
+    await_size(&members, 1);
+    let digest = members.connect(A).run("DEBUG DIGEST");
+    for member in [C, A] {
+        members.kill(member);
+        members.start_again(member);
+        members.await_reply(member, "DEBUG DIGEST", |reply| *reply == digest);
+    }
+}
+
+#[test]
+fn a_flush_hits_only_the_watches_on_its_scopes() {
+    let members = start();
+    let watches = [
+        (A, "bill:1"),
+        (A, "bill:eu:1"),
+        (B, "bill:eu:1"),
+        (C, "bill:1"),
+    ];
+    let watchers = watches.map(|(member, key)| {
+        let mut client = members.connect(member);
+        assert_eq!(client.run(&format!("WATCH {key}")), Reply::ok());
+        (client, key)
+    });
+    members.write(A, "FLUSHALL");
+    await_size(&members, 1);
+    for (mut client, key) in watchers {
+        client.run("MULTI");
+        let has_run = client.run("EXEC") == Reply::Array(Vec::new());
+        assert_eq!(has_run, key == "bill:eu:1", "{key}");
+    }
+}
