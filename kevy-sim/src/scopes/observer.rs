@@ -170,10 +170,12 @@ impl Observer {
             Notice::Applied(scope, position) => {
                 takeovers[scope.index()].applied(member, position, now);
             }
-            Notice::Subscribed(_, is_full) => {
+            Notice::Subscribed(scope, is_full) => {
                 self.findings
                     .note(member, What::Says(format!("{notice:?}")));
-                if !is_full {
+                if is_full {
+                    takeovers[scope.index()].began_full_sync(member);
+                } else {
                     self.marks.meet(Mark::FollowerResumed);
                 }
             }

@@ -7,7 +7,7 @@
 
 use crate::checks::durability::{Ack, Losses, PowerLosses};
 use kevy_proto::scope::StreamPosition;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The writers of one scope, and what its followers have received.
@@ -25,6 +25,8 @@ pub(super) struct Takeovers {
     moved_to: Option<usize>,
     /// By member, what it has received since it last lost its copy.
     received: BTreeMap<usize, Vec<Received>>,
+    /// The members in a full sync, which ends with a sync of the log.
+    syncing: BTreeSet<usize>,
     history: Vec<Takeover>,
     /// How often the writer has changed, for whatever reason.
     changes: u64,
@@ -44,6 +46,7 @@ struct Received {
     at: Duration,
     /// It had every write that was acknowledged up to this time.
     up_to: Duration,
+    is_synced: bool,
 }
 
 #[derive(Debug)]
@@ -146,6 +149,10 @@ impl Takeovers {
         last == self.starts.last().copied() && self.streams[&end.stream].len() == 2
     }
 
+    pub(super) fn began_full_sync(&mut self, member: usize) {
+        self.syncing.insert(member);
+    }
+
     pub(super) fn applied(&mut self, member: usize, position: StreamPosition, now: Duration) {
         let ends = self.streams.get(&position.stream);
         if let Some((_, up_to)) = ends.and_then(|ends| ends.range(..=position.offset).next_back()) {
@@ -154,6 +161,7 @@ impl Takeovers {
                 position,
                 at,
                 up_to,
+                is_synced: self.syncing.remove(&member),
             });
         }
     }
@@ -185,11 +193,12 @@ impl Takeovers {
                  ..
              }| {
                 let is_unsynced = |received: &Received| {
-                    power.may_lose(Ack {
-                        sent: received.at,
-                        received: received.at,
-                        holder: Some(*member),
-                    })
+                    !received.is_synced
+                        && power.may_lose(Ack {
+                            sent: received.at,
+                            received: received.at,
+                            holder: Some(*member),
+                        })
                 };
                 // A follower resumes after a power loss, and receives again what that has taken.
                 let kept = received
