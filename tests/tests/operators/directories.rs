@@ -66,11 +66,21 @@ fn a_member_that_was_written_without_peers_counts_only_after_a_resync() {
 }
 
 #[test]
-fn so_does_one_that_an_embedded_store_has_written() {
+fn a_member_that_an_embedded_store_has_written_counts_only_after_a_resync() {
     assert_outside_write_is_set_aside(|members, index| {
         let store = Store::open(Config::default().with_persist(members.directory(index)))
             .expect("it opens");
         store.set(b"k", b"outside").expect("it writes");
+    });
+}
+
+#[test]
+fn a_snapshot_by_an_embedded_store_keeps_the_position_of_a_member() {
+    assert_outside_write_is_set_aside(|members, index| {
+        let store = Store::open(Config::default().with_persist(members.directory(index)))
+            .expect("it opens");
+        store.set(b"k", b"outside").expect("it writes");
+        store.rewrite_aof().expect("it saves");
     });
 }
 

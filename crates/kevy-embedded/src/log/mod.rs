@@ -54,6 +54,7 @@ pub(crate) struct Log {
     pub(crate) turnstile: Turnstile,
     /// Requests that load the function libraries that a server has logged. Snapshots carry them along.
     libraries: Vec<RequestBuffer>,
+    departure: Option<opening::Departure>,
     /// Calls wait until what they have written or read is durable.
     pub(crate) is_always: bool,
 

@@ -18,6 +18,7 @@ use kevy_log::fs::{DirectoryLock, FileDisk};
 use kevy_log::{
     DirectoryFault, DiskAction, Journal, Loader, Opener, at_once, open_directory, run_pass,
 };
+use kevy_proto::replication::Position;
 use kevy_proto::time::Now;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -84,7 +85,7 @@ pub(crate) fn open(
     let mut journal = Journal::resume(files, policy(config.appendfsync), &loader, now.monotonic);
     drain(&mut disk, &mut journal, clock)?;
     journal.settle_earlier_runs(now.monotonic, time_of_frame(now));
-    leave_group(&mut journal, &loader, now);
+    let departure = leave_group(&mut journal, &loader, now);
     let log = Log {
         directory: directory.to_owned(),
         clock,
@@ -102,6 +103,7 @@ pub(crate) fn open(
         published: Published::default(),
         turnstile: Turnstile::default(),
         libraries,
+        departure,
         is_always: config.appendfsync == crate::AppendFsync::Always,
         is_stopping: AtomicBool::new(false),
 
@@ -121,17 +123,36 @@ fn unusable(fault: DirectoryFault) -> KevyError {
     })
 }
 
+/// Where the directory of a server left the history of its group.
+#[derive(Debug)]
+pub(super) struct Departure {
+    position: Position,
+    /// The end of the log at that time.
+    log_end: u64,
+}
+
+impl Departure {
+    /// The position for a snapshot that begins now. Nobody follows this branch, so it only says whether anything was written.
+    pub(super) fn position(&self, journal: &Journal) -> Position {
+        let mut position = self.position.clone();
+        let has_written = journal.end() > self.log_end;
+        position.offset = position.offset.saturating_add(has_written.into());
+        position
+    }
+}
+
 /// If the directory is that of a server in a group, this store's writes must not count as those of its primary.
-fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) {
-    let Some(mut position) = loader.replicated().cloned() else {
-        return;
-    };
+fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Departure> {
+    let mut position = loader.replicated()?.clone();
     position.forget_idle_runs();
     let (branch, epoch) = position.history.next_unelected(random().into());
-    if branch.is_outside_group() {
-        position.history.fork(branch, epoch, position.offset);
-        journal.append_position(now.monotonic, time_of_frame(now), &position);
+    if !branch.is_outside_group() {
+        return None;
     }
+    position.history.fork(branch, epoch, position.offset);
+    journal.append_position(now.monotonic, time_of_frame(now), &position);
+    let log_end = journal.end();
+    Some(Departure { position, log_end })
 }
 
 /// Cuts a torn tail, and syncs the rest: the process may have died before what was read was durable.

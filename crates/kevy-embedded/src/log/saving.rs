@@ -168,7 +168,9 @@ impl Saver {
         }
         (self.left, self.keys) = ((0..shards.len()).collect(), 0);
         let state = &mut *log.lock();
-        state.journal.begin_snapshot(None);
+        let departure = log.departure.as_ref();
+        let position = departure.map(|departure| departure.position(&state.journal));
+        state.journal.begin_snapshot(position.as_ref());
         state
             .journal
             .push_entries(log.libraries.iter().map(RequestBuffer::args));
