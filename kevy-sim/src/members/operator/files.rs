@@ -58,21 +58,11 @@ pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
 }
 
 /// Whether the member's files say that it has taken part in its group, and awaits no resync.
-pub(super) fn is_whole(disk: &SimulatedDisk) -> bool {
-    is_trusted(disk, disk.look(CHECKPOINT_FILE, |bytes| bytes.is_some()))
-}
-
-/// The same, also after a full sync, which leaves an empty checkpoint.
 pub(crate) fn has_recovered(disk: &SimulatedDisk) -> bool {
-    is_trusted(
-        disk,
-        disk.look(CHECKPOINT_FILE, |bytes| {
-            bytes.is_some_and(|bytes| !bytes.is_empty())
-        }),
-    )
-}
-
-fn is_trusted(disk: &SimulatedDisk, is_resyncing: bool) -> bool {
+    // A full sync that has ended leaves an empty checkpoint.
+    let is_resyncing = disk.look(CHECKPOINT_FILE, |bytes| {
+        bytes.is_some_and(|bytes| !bytes.is_empty())
+    });
     let ballot = disk.look(BALLOT_FILE, |bytes| Ballot::decode(bytes?).ok());
     let scopes = disk.look(SCOPE_MEMORY_FILE, |bytes| State::decode(bytes?));
     ballot.is_some_and(|ballot| !ballot.hollow && ballot.epoch.0 > 0 && !is_resyncing)

@@ -237,7 +237,7 @@ impl<P: Scene> Troubles<P> {
         let is_wipe = |(_, remedy): &(_, Remedy)| matches!(remedy, Remedy::Lose(..));
         self.play.is_writable()
             && !self.remedies.iter().any(is_wipe)
-            && self.nodes.iter().all(|node| files::is_whole(disk_of(node)))
+            && self.nodes.iter().all(|node| has_recovered(disk_of(node)))
             // One that was paused at its start has not found its damage yet.
             && !self.nodes.iter().any(is_rotten)
     }

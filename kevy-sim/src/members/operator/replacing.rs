@@ -10,7 +10,7 @@ impl<P: Scene> Troubles<P> {
     /// Empties the disk of `member`, if that is down and the first so many `members` all have whole copies. Returns whether it did.
     pub(crate) fn replace_disk(&self, sim: &World, member: usize, members: usize) -> bool {
         let mut disks = self.nodes[..members].iter().map(disk_of);
-        if !self.down.contains(&member) || !disks.all(files::is_whole) {
+        if !self.down.contains(&member) || !disks.all(files::has_recovered) {
             return false;
         }
         let holdings = &self.play.shared().holdings;
