@@ -77,7 +77,7 @@ impl Operator {
     pub(super) async fn kill(&self, members: &[usize]) {
         for &member in members {
             self.order(move |troubles, sim| {
-                troubles.crash_for(sim, member, Crash::Process, false, FOR_GOOD)
+                troubles.crash_for(sim, member, Crash::Process, false, FOR_GOOD);
             });
         }
         self.await_down(members, true).await;
@@ -100,7 +100,7 @@ impl Operator {
             self.order(move |troubles, sim| {
                 troubles
                     .remedies
-                    .push((sim.elapsed(), Remedy::Start(member)))
+                    .push((sim.elapsed(), Remedy::Start(member)));
             });
         }
         self.await_down(members, false).await;

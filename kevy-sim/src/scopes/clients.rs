@@ -305,6 +305,11 @@ impl Round {
                 };
                 let losses = ScopeLosses(play, self.scope);
                 ledger.counter.count(counted, ack, &losses)?;
+                if let Some(writer) = ack.holder.filter(|_| play.options().min_replicas > 0) {
+                    // Hosts take turns: the writer's clock may be up to a tick behind the client's.
+                    let sent = ack.sent.saturating_sub(play.options().tick);
+                    play.observer.see_replicated_write(writer, self.scope, sent);
+                }
                 for (kind, seen) in self.kinds.iter().zip(replies[2..].chunks(2)) {
                     let known = &ledger.values[*kind as usize];
                     known.check(*kind, seen, &losses)?;

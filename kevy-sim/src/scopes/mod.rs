@@ -12,6 +12,7 @@ mod administrator;
 mod audit;
 mod clients;
 mod forwarding;
+mod in_sync;
 mod mutants;
 mod observer;
 mod options;

@@ -5,8 +5,10 @@
 //! | --- | --- |
 //! | `one_writer_per_prefix` | acknowledgements at the moment at which they are sent: nobody writes the scope in a higher term |
 //! | `ingest_all_or_nothing` | the target of a move begins to write only with the source's last record |
+//! | `in_sync_has_acked` | the in-sync set, when a client gets an acknowledgement under `min_replicas_to_write` |
 //! | `what members say` | files that are damaged or that nobody knows |
 
+use super::in_sync::InSyncSets;
 use super::takeovers::Takeovers;
 use crate::events::is_bug;
 use crate::marks::{Mark, Marks};
@@ -42,6 +44,7 @@ struct Seen {
     moving: Vec<Option<(usize, usize)>>,
     /// By scope.
     takeovers: Vec<Takeovers>,
+    sets: Vec<InSyncSets>,
 }
 
 /// What one member is to one scope.
@@ -65,6 +68,7 @@ impl Observer {
     pub(super) fn new(table: ScopeTable, members: usize, marks: &Rc<Marks>) -> Self {
         let seen = Seen {
             takeovers: table.iter().map(|_| Takeovers::default()).collect(),
+            sets: table.iter().map(|_| InSyncSets::default()).collect(),
             stands: vec![vec![Stand::default(); table.len()]; members],
             moving: vec![None; members],
         };
@@ -150,7 +154,10 @@ impl Observer {
     }
 
     fn see_notice(&self, member: usize, notice: &Notice) {
-        let (takeovers, now) = (&mut self.seen.borrow_mut().takeovers, simulated_time());
+        let Seen {
+            takeovers, sets, ..
+        } = &mut *self.seen.borrow_mut();
+        let now = simulated_time();
         match *notice {
             Notice::Wrote(scope, end) => {
                 let takeovers = &mut takeovers[scope.index()];
@@ -169,6 +176,7 @@ impl Observer {
             }
             Notice::Applied(scope, position) => {
                 takeovers[scope.index()].applied(member, position, now);
+                sets[scope.index()].note_applied(member, position);
             }
             Notice::Subscribed(scope, is_full) => {
                 self.findings
@@ -258,12 +266,16 @@ impl Observer {
 
     /// A member has made this durable.
     pub(super) fn see_memory(&self, member: usize, state: &State) {
-        for (scope, stand) in self.seen.borrow_mut().stands[member].iter_mut().enumerate() {
+        let Seen { stands, sets, .. } = &mut *self.seen.borrow_mut();
+        for (scope, stand) in stands[member].iter_mut().enumerate() {
             let ballot = state
                 .ballots
                 .iter()
                 .find(|of| **of.in_sync.stem() == *self.stem(scope));
             let before = std::mem::replace(&mut stand.ballot, ballot.cloned());
+            if let Some(set) = stand.in_sync() {
+                sets[scope].note_stored(member, set);
+            }
             let Some(ballot) = ballot.filter(|ballot| before.as_ref() != Some(ballot)) else {
                 continue;
             };
@@ -312,6 +324,24 @@ impl Observer {
                 "n{member} acknowledges a write to '{prefix}' in term {own:?} although n{other} writes in term {term}"
             );
             self.findings.accuse("one_writer_per_prefix", &what);
+        }
+    }
+
+    /// Under `min_replicas_to_write`, `member` has acknowledged a write that reached it after `sent`.
+    pub(super) fn see_replicated_write(&self, member: usize, scope: usize, sent: Duration) {
+        let seen = self.seen.borrow();
+        let stand = &seen.stands[member][scope];
+        // The set of a term that has ended no longer matters. Events count terms from 0, and ballots from 1.
+        if let Some((term, _)) = stand.opened.filter(|(_, at)| stand.is_open && *at < sent)
+            && let Some(earlier) = seen.takeovers[scope].record_before(member, sent)
+            && let Some(follower) =
+                seen.sets[scope].follower_not_past(earlier, term.0 + 1, seen.stands.len() / 2 + 1)
+        {
+            let prefix = self.prefix(scope);
+            let what = format!(
+                "n{member} acknowledges a write to '{prefix}' behind {earlier:?} without n{follower}"
+            );
+            self.findings.accuse("in_sync_has_acked", &what);
         }
     }
 

@@ -149,6 +149,13 @@ impl Takeovers {
         last == self.starts.last().copied() && self.streams[&end.stream].len() == 2
     }
 
+    /// A late record from before `time`, if `member` writes the last stream.
+    pub(super) fn record_before(&self, member: usize, time: Duration) -> Option<StreamPosition> {
+        let stream = self.end.filter(|_| self.writer == Some(member))?.stream;
+        let (&offset, _) = self.streams[&stream].iter().rfind(|(_, at)| **at < time)?;
+        Some(StreamPosition { stream, offset })
+    }
+
     pub(super) fn began_full_sync(&mut self, member: usize) {
         self.syncing.insert(member);
     }

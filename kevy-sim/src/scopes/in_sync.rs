@@ -1,0 +1,49 @@
+//! `in_sync_has_acked`: under `min_replicas_to_write`, every member of the in-sync set has every acknowledged write.
+//!
+//! A take-over rarely shows a breach, because the winner also fetches from members outside of the set.
+
+use crate::members::number_of;
+use kevy_proto::domain::InSync;
+use kevy_proto::scope::StreamPosition;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The in-sync sets of one scope.
+#[derive(Debug, Default)]
+pub(super) struct InSyncSets {
+    /// By term and version: the followers of a set, and the members that have stored it.
+    stored: BTreeMap<(u64, u64), (Vec<usize>, BTreeSet<usize>)>,
+    /// By member and stream: the highest offset that it has ever applied.
+    applied: BTreeMap<(usize, u64), u64>,
+}
+
+impl InSyncSets {
+    pub(super) fn note_stored(&mut self, member: usize, set: &InSync) {
+        let ids = set.followers.iter().map(|(id, _)| id.as_str());
+        let (followers, holders) = self
+            .stored
+            .entry((set.start.term, set.version))
+            .or_default();
+        *followers = ids.filter_map(number_of).collect();
+        holders.insert(member);
+    }
+
+    pub(super) fn note_applied(&mut self, member: usize, position: StreamPosition) {
+        let offset = self.applied.entry((member, position.stream)).or_default();
+        *offset = position.offset.max(*offset);
+    }
+
+    /// A follower that has no record behind `position`, in the last set of `term` that a `majority` has stored.
+    pub(super) fn follower_not_past(
+        &self,
+        position: StreamPosition,
+        term: u64,
+        majority: usize,
+    ) -> Option<usize> {
+        let mut sets = self.stored.range((term, 0)..=(term, u64::MAX));
+        let (_, (followers, _)) = sets.rfind(|(_, (_, holders))| holders.len() >= majority)?;
+        let is_behind = |member: &usize| {
+            self.applied.get(&(*member, position.stream)) <= Some(&position.offset)
+        };
+        followers.iter().copied().find(is_behind)
+    }
+}
