@@ -45,14 +45,14 @@ fn a_flush_hits_only_the_watches_on_its_scopes() {
         (B, "bill:eu:1"),
         (C, "bill:1"),
     ];
-    let watchers = watches.map(|(member, key)| {
+    let clients = watches.map(|(member, key)| {
         let mut client = members.connect(member);
         assert_eq!(client.run(&format!("WATCH {key}")), Reply::ok());
         (client, key)
     });
     members.write(A, "FLUSHALL");
     await_size(&members, 1);
-    for (mut client, key) in watchers {
+    for (mut client, key) in clients {
         client.run("MULTI");
         let has_run = client.run("EXEC") == Reply::Array(Vec::new());
         assert_eq!(has_run, key == "bill:eu:1", "{key}");

@@ -228,6 +228,7 @@ mod tests {
             keep_alive: Some(9),
             regions: Vec::new(),
             failover: Some(Epoch(3)),
+            redis: Some("redis.example:6379".into()),
         };
         for announcement in [full, Announcement::default()] {
             let out = encoded(&announcement);

@@ -149,7 +149,7 @@ mod tests {
     }
 
     fn failure() -> DiskResult {
-        Err(io::Error::other("broken").into())
+        Err(std::io::Error::other("broken").into())
     }
 
     #[test]

@@ -395,7 +395,6 @@ impl Link {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use bytes::Bytes;
 
     fn carry(links: &mut Links, from: LinkId, to: LinkId) {
         let now = Instant::default();
@@ -419,10 +418,11 @@ mod tests {
         let value = vec![b'v'; WINDOW_BYTES as usize];
         let effect = kevy_proto::resp::RequestBuffer::from_slices([&b"SET"[..], b"k", &value]);
         kevy_proto::log::push_effects(&mut entries, [effect.args()].into_iter());
+        let position = kevy_proto::domain::Position::default();
         let frames = [
-            Frame::Records(1, entries.freeze()),
-            Frame::Records(1, Bytes::new()),
-            Frame::Synced(1),
+            Frame::Records(vec![(position, entries.freeze())]),
+            Frame::Records(Vec::new()),
+            Frame::Synced(None),
         ];
         frames.iter().for_each(|frame| links.send(writer, frame));
         let mut received = Vec::new();

@@ -176,7 +176,7 @@ fn take(world: &mut World, bounds: &mut Bounds, step: Step) {
                     .sites
                     .iter()
                     .all(|site| site.now == world.sites[0].now),
-            )
+            );
         }
         Step::Restart(_) => bounds.restarts -= 1,
         Step::Write(_) => bounds.writes -= 1,
