@@ -202,10 +202,6 @@ impl Durability {
         self.is_starting() && self.startup_fault().is_none()
     }
 
-    pub(crate) fn loaded_keys(&self) -> u64 {
-        self.loaded_keys
-    }
-
     pub(super) fn has_torn_tail(&self) -> bool {
         self.loading.as_deref().is_some_and(Loading::has_torn_tail)
     }
@@ -305,10 +301,9 @@ impl Durability {
         }
     }
 
-    /// Ends the start, with so many keys in this shard's store. On shard 0 it returns the position of the data in the replication
-    /// stream, if it has one.
-    pub(crate) fn finish_loading(&mut self, env: &Env, keys: usize) -> Option<Position> {
-        (self.start, self.loaded_keys) = (None, keys as u64);
+    /// Ends the start. On shard 0 it returns the position of the data in the replication stream, if it has one.
+    pub(crate) fn finish_loading(&mut self, env: &Env) -> Option<Position> {
+        self.start = None;
         let (loading, mut log) = (self.loading.take()?, self.own_log()?);
         let now = env.now().monotonic;
         log.is_serving = true;

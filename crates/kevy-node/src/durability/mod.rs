@@ -111,8 +111,6 @@ pub(crate) struct Durability {
     walker: walk::Walker,
     /// Who waits while the log is switched off.
     closing: Option<Caller>,
-    /// How many keys the start has loaded from disk.
-    loaded_keys: u64,
     /// The host's limit on the size of a file.
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
@@ -138,7 +136,6 @@ impl Durability {
             counted_changes: 0,
             walker: walk::Walker::default(),
             closing: None,
-            loaded_keys: 0,
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
             redis_replicas: Vec::new(),

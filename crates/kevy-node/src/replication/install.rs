@@ -161,7 +161,7 @@ impl Replication {
             let new = store.replacement(Replacement::FullSync).take();
             store.prepare_for_flush(cx.env.now());
             let old = std::mem::replace(&mut store.keyspace, *new.expect("every store has loaded"));
-            store.synced_keys = Some(store.keyspace.len());
+            store.loaded_keys = store.keyspace.len();
             keys += store.keyspace.len();
             store.keyspace.set_expiry_mode(ExpiryMode::Hide);
             store.adopt_injection(cx.env);

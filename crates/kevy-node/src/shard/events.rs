@@ -189,6 +189,9 @@ impl Shard {
         match event {
             Event::Opened => self.tell_others(|| Message::Opened),
             Event::Ready => {
+                // Once all shards are ready, another one may write to this store.
+                let store = self.own_store();
+                store.loaded_keys = store.keyspace.len();
                 self.tell_others(|| Message::Ready);
                 self.pause(PauseMode::All, self.env.now().monotonic + HOLD_MAX);
             }

@@ -77,9 +77,8 @@ impl Shard {
     pub(super) fn begin_serving(&mut self) {
         self.own_store();
         self.stores.own().adopt_injection(&self.env);
-        let keys = self.stores.own().keyspace.len();
         self.durability.count_changes(self.stores.own());
-        let recovered = self.durability.finish_loading(&self.env, keys);
+        let recovered = self.durability.finish_loading(&self.env);
         self.start_replication(recovered);
         self.durability.want_snapshot_if_due(&self.env);
         self.note_replicated();

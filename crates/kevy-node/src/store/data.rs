@@ -42,8 +42,8 @@ pub(crate) struct Store {
     pub(crate) waiters: Waiters,
     /// The process has stopped in the middle of a script that wrote here.
     pub(crate) is_abandoned: bool,
-    /// How many keys the last full sync has brought, if there was one.
-    pub(crate) synced_keys: Option<usize>,
+    /// How many keys the start or the last full sync has loaded.
+    pub(crate) loaded_keys: usize,
     /// Changes since the start of the process.
     changes: u64,
     /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
@@ -84,7 +84,7 @@ impl Store {
             tracking: TrackingTable::default(),
             waiters: Waiters::new(ordered_slots),
             is_abandoned: false,
-            synced_keys: None,
+            loaded_keys: 0,
             changes: 0,
             is_limited: false,
             reported_bytes: 0,

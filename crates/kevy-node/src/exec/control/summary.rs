@@ -82,7 +82,7 @@ impl Summary {
 /// The part of a [`Summary`] that comes from the store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreFigures {
-    synced_keys: Option<usize>,
+    loaded_keys: usize,
     keyspace: kevy_engine::keyspace::KeyspaceStats,
     keys: usize,
     expires: usize,
@@ -103,7 +103,7 @@ impl StoreFigures {
         let hidden = store.keyspace.hidden_len();
         Self {
             keyspace: store.keyspace.stats(),
-            synced_keys: store.synced_keys,
+            loaded_keys: store.loaded_keys,
             keys: store.keyspace.len() - hidden,
             expires: store.keyspace.expires_len() - hidden,
             bytes: store.keyspace.used_bytes(),
@@ -178,9 +178,7 @@ impl Shard {
         (stats.pubsub_clients, stats.watching_clients) = (buffers.subscribers, buffers.watchers);
         stats.databases = figures.databases;
         stats.core = self.env.spread().core;
-        stats.loaded_keys = figures
-            .synced_keys
-            .map_or(self.durability.loaded_keys(), |keys| keys as u64);
+        stats.loaded_keys = figures.loaded_keys as u64;
         stats.failed_rewrites = self
             .durability
             .own_log()

@@ -169,7 +169,7 @@ impl Shard {
             reader.end().map_err(unreadable)?;
             for id in self.env.all_shards() {
                 let store = self.stores.get(id);
-                store.synced_keys = Some(store.keyspace.len());
+                store.loaded_keys = store.keyspace.len();
             }
         }
         if let Some(replication) = &mut self.replication {
