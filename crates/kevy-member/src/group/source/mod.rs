@@ -216,8 +216,7 @@ impl Source {
     }
 
     fn is_awaited(&self, cx: &Context, member: usize) -> bool {
-        self.followers[member].joins_at.is_some()
-            || cx.domain(self.scope).awaits(&cx.peers().id(member))
+        self.followers[member].joins_at.is_some() || self.is_in_set(cx, member)
     }
 
     /// Whether no reply waits for a follower that may still answer.
@@ -264,34 +263,50 @@ impl Source {
     /// Adds one follower that has caught up, or removes one that holds writes up.
     fn revise_in_sync_set(&mut self, cx: &mut Context, end: u64) {
         for index in cx.peers().others() {
-            let id = cx.peers().id(index);
-            let is_member = cx.domain(self.scope).awaits(&id);
-            let joined_at = if is_member {
-                None
-            } else {
-                self.prepare_joining(cx, index)
-            };
-            let is_late = is_member && self.is_late(cx, index, end);
-            if joined_at.is_none() && !is_late && (!is_member || self.is_wanted(cx, index)) {
+            if !self.is_in_set(cx, index)
+                && let Some(offset) = self.prepare_joining(cx, index)
+            {
+                return self.propose(cx, index, Some(offset), end);
+            }
+        }
+        for index in cx.peers().others() {
+            if !self.is_in_set(cx, index) {
                 continue;
             }
+            let is_late = self.is_late(cx, index) && !self.awaits_replacement(cx, index);
             if is_late {
                 tracing::warn!(
-                    "{id} lags behind in scope '{}', and its copy does not count until it has caught up",
+                    "{} lags behind in scope '{}', and its copy does not count until it has caught up",
+                    cx.peers().id(index),
                     cx.prefix(self.scope)
                 );
             }
-            let old = cx
-                .domain(self.scope)
-                .in_sync()
-                .into_iter()
-                .flat_map(|set| set.followers.iter().copied());
-            let new = old
-                .filter(|(member, _)| *member != id)
-                .chain(joined_at.map(|offset| (id, self.at(offset))))
-                .collect();
-            return cx.domain_mut(self.scope).propose(new, self.at(end));
+            if is_late || !self.is_wanted(cx, index) {
+                return self.propose(cx, index, None, end);
+            }
         }
+    }
+
+    fn is_in_set(&self, cx: &Context, member: usize) -> bool {
+        cx.domain(self.scope).awaits(&cx.peers().id(member))
+    }
+
+    /// Proposes the present set with a member that has `joined_at` an offset, or else without that member.
+    fn propose(&self, cx: &mut Context, member: usize, joined_at: Option<u64>, end: u64) {
+        let (id, old) = (cx.peers().id(member), cx.domain(self.scope).in_sync());
+        let mut followers = old.map(|set| set.followers.clone()).unwrap_or_default();
+        followers.retain(|(other, _)| *other != id);
+        followers.extend(joined_at.map(|offset| (id, self.at(offset))));
+        cx.domain_mut(self.scope).propose(followers, self.at(end));
+    }
+
+    /// Whether a late follower stays a moment longer, until another has joined. Under `min_replicas_to_write` the set should not
+    /// be empty in between, because nobody could take over then.
+    fn awaits_replacement(&self, cx: &Context, index: usize) -> bool {
+        let current_at = self.followers[index].freshness.at().unwrap_or_default();
+        cx.policy.min_replicas > 0
+            && cx.now < current_at + patience(cx) * 3 / 2
+            && self.followers.iter().any(|other| other.joins_at.is_some())
     }
 
     /// Makes writes wait for a follower that has nearly caught up. Returns its offset once it has all earlier writes on its disk.
@@ -322,7 +337,8 @@ impl Source {
         let is_standby = |other| {
             cx.is_candidate(self.scope, other)
                 && self.followers[other].ack().is_some()
-                && cx.domain(self.scope).awaits(&cx.peers().id(other))
+                && self.is_in_set(cx, other)
+                && !self.is_late(cx, other)
         };
         let (row, id) = (cx.row(self.scope), cx.peers().id(index));
         let is_reader = !cx.is_unscoped(self.scope) && row.writer != id && row.fallback != Some(id);
@@ -337,8 +353,8 @@ impl Source {
     }
 
     /// Whether a follower lacks writes for too long. Under `min_replicas_to_write` it stays in the set unless others can replace it.
-    fn is_late(&self, cx: &Context, index: usize, end: u64) -> bool {
-        let follower = &self.followers[index];
+    fn is_late(&self, cx: &Context, index: usize) -> bool {
+        let (follower, end) = (&self.followers[index], cx.copy(self.scope).end());
         // The first record of a term changes no key.
         if follower.acked.unwrap_or(0).max(self.start.offset) >= end {
             return false;
