@@ -486,3 +486,17 @@ fn a_member_keeps_only_the_tail_of_its_backlog_in_memory() {
     assert!(bytes("repl_backlog_memory_bytes") <= 4 * MIB);
     assert!(bytes("repl_backlog_histlen") >= 8 * MIB);
 }
+
+#[test]
+fn a_fallback_that_has_written_keeps_its_scope_when_all_members_crash() {
+    let mut members = start("", "");
+    members.kill(A);
+    members.write(B, "SET bill:taken 1");
+    members.start_again(A);
+    members.await_copy(A, "bill:", "standby");
+    [A, B, C].into_iter().for_each(|index| members.kill(index));
+    [C, A, B]
+        .into_iter()
+        .for_each(|index| members.start_again(index));
+    members.write(B, "SET bill:kept 1");
+}

@@ -155,10 +155,19 @@ impl Domain {
         // A member of a higher priority may have just started, and be unable to stand for `down_after`.
         let for_priority = if preferred.clone().any(|rival| rival.0 < own.0) {
             timing.down_after
+        } else if self.expects_last_writer(peers) {
+            timing.election_timeout
         } else {
             Duration::ZERO
         };
         Some(since.max(self.backoff_until) + for_successor.max(for_priority) + stagger)
+    }
+
+    /// When all members start together, the resignation of the last writer can arrive through a third member before its own heartbeat.
+    fn expects_last_writer(&self, peers: &Peers) -> bool {
+        let last = self.in_sync().and_then(|set| peers.index_of(&set.writer));
+        peers.heartbeats.is_starting(peers.now)
+            && last.is_some_and(|index| index != peers.own() && self.heard[index].is_none())
     }
 
     pub(super) fn stand_if_due(&mut self, peers: &Peers) {
