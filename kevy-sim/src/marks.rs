@@ -372,7 +372,9 @@ mod tests {
     #[test]
     fn what_was_never_met_is_missing() {
         let marks = Marks::default();
-        assert_eq!(marks.missing(Mark::SCOPED), Mark::SCOPED);
+        let mut live = Mark::SCOPED.to_vec();
+        live.retain(|mark| *mark != Mark::MoveOffBeginning);
+        assert_eq!(marks.missing(Mark::SCOPED), live);
         assert_eq!(marks.missing(&[Mark::ShardsAdopted]), []);
         let other = Marks::default();
         for mark in Mark::ALL {

@@ -2,7 +2,7 @@
 //!
 //! | check | what it looks at |
 //! | --- | --- |
-//! | `forwarded_once` | a counter is never above the number of its increments that were not refused |
+//! | `forwarded_once` | a counter is never above the number of its increments that were not refused, and no refused value is ever read |
 //! | `forwarded_in_order` | a read behind an increment in one pipeline shows that increment |
 //! | `progress` | in the end each member gets a write to each scope acknowledged |
 
@@ -12,6 +12,7 @@ use crate::members::{AWAY, PROGRESS, Scene, Visitor};
 use crate::reply::{Reply, number, request};
 use crate::swarm::Options;
 use crate::world::{simulated_time, sleep};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,7 +45,9 @@ pub(super) async fn work(play: Rc<Play>, client: u32) {
     visitor.patience = PATIENCE;
     let scopes = 0..play.prefixes.len();
     let mut possible = vec![0; scopes.len()];
+    let (mut round, mut refused) = (0, BTreeSet::new());
     while !play.is_over() {
+        round += 1;
         let longest = play.options().pause_max.as_millis() as u64;
         sleep(Duration::from_millis(visitor.rng.below(longest + 1))).await;
         let changes = |scope| play.observer.takeovers(scope).changes();
@@ -53,17 +56,31 @@ pub(super) async fn work(play: Rc<Play>, client: u32) {
             .prefixes
             .iter()
             .map(|prefix| format!("{prefix}forwarded{client}"));
-        let requests = keys.flat_map(|key| [request(["INCR", &key]), request(["GET", &key])]);
+        let requests = keys.flat_map(|key| {
+            let stamp = request(["GETSET", &format!("{key}:round"), &round.to_string()]);
+            [request(["INCR", &key]), request(["GET", &key]), stamp]
+        });
         possible.iter_mut().for_each(|count| *count += 1);
         let Some(replies) = visitor.ask(requests.collect()).await else {
             visitor.go_elsewhere();
             continue;
         };
-        for (scope, pair) in replies.chunks(2).enumerate() {
-            possible[scope] -= i64::from(is_refusal(&pair[0]));
+        for (scope, replies) in replies.chunks(3).enumerate() {
+            // Each increment of unknown outcome makes the bound on the counter looser. This check stays exact.
+            refused.extend(is_refusal(&replies[2]).then_some((scope, round)));
+            if let Some(last) = number(&replies[2]).filter(|last| refused.contains(&(scope, *last)))
+            {
+                let what = format!(
+                    "round {last} in '{}' was refused, but written",
+                    play.prefixes[scope]
+                );
+                play.accuse(Violation::new("forwarded_once", what));
+            }
+            possible[scope] -= i64::from(is_refusal(&replies[0]));
             // A take-over between the two may lose the increment.
             let is_steady = before[scope] == changes(scope);
-            if let Err((check, what)) = judge(&pair[0], &pair[1], possible[scope], is_steady) {
+            if let Err((check, what)) = judge(&replies[0], &replies[1], possible[scope], is_steady)
+            {
                 let (at, prefix) = (simulated_time().as_secs_f64(), &play.prefixes[scope]);
                 let what = format!("at {at:.3} s n{} in '{prefix}': {what}", visitor.node);
                 play.accuse(Violation::new(check, what));
