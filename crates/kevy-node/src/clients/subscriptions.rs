@@ -281,7 +281,11 @@ impl Clients {
     }
 
     /// Mails a message to the shards of its subscribers. Returns how many deliveries that makes.
+    #[inline]
     pub(crate) fn publish(&mut self, channel: &[u8], message: &[u8], sharded: bool) -> usize {
+        if self.shared.directory.is_empty() {
+            return 0;
+        }
         self.publish_from(None, channel, message, sharded)
     }
 

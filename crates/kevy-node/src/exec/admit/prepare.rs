@@ -17,6 +17,8 @@ use kevy_proto::slot::slot_of;
 
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+// Every request compares this several times, and a tag of its own is cheaper than a niche.
+#[repr(u8)]
 pub(in crate::exec) enum Next {
     /// It runs as a unit, whose latches are held.
     Unit,
