@@ -29,15 +29,11 @@ fn a_member_that_stood_still_through_its_shutdown_retries_the_disk() {
 }
 
 #[test]
-fn a_split_vote_whose_candidates_step_aside_for_different_members_ends() {
-    let report = simulate(scopes(28_013_579), &Run::default());
-    assert!(report.violation.is_none(), "{:?}", report.violation);
-}
-
-#[test]
-fn a_split_vote_ends_when_one_candidate_steps_aside_for_a_voter_of_the_other() {
-    let report = simulate(scopes(48_216_972), &Run::default());
-    assert!(report.violation.is_none(), "{:?}", report.violation);
+fn every_scope_gets_a_writer_after_faults_that_can_split_a_vote() {
+    for seed in [28_013_579, 48_216_972] {
+        let report = simulate(scopes(seed), &Run::default());
+        assert!(report.violation.is_none(), "{:?}", report.violation);
+    }
 }
 
 #[test]
