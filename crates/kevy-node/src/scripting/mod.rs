@@ -98,7 +98,7 @@ struct SharedLibraries {
     texts: BTreeMap<String, Bytes>,
     /// For each of the last versions, the one library in which it differs from that before it.
     recent: VecDeque<String>,
-    /// With scopes: when each was last loaded or deleted on any member, in Unix milliseconds. It is not stored.
+    /// With scopes: when each was last loaded or deleted on any member, in Unix microseconds. It is not stored.
     changed_at: BTreeMap<String, u64>,
 }
 

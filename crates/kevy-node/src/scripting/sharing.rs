@@ -11,7 +11,7 @@ const MAX_DELETED: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct LibraryChange {
     pub(crate) name: String,
-    /// In Unix milliseconds; 0 if it was before the start of every member.
+    /// In Unix microseconds; 0 if it was before the start of every member.
     pub(crate) at: u64,
     /// None if it was deleted.
     pub(crate) code: Option<Bytes>,

@@ -185,7 +185,8 @@ impl Shard {
             Kind::Function => self.call_function(command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
-                let at = (self.env.has_scopes()).then(|| self.env.now().unix.0.unsigned_abs());
+                // A client can change one library on two members within a millisecond.
+                let at = (self.env.has_scopes()).then(|| self.unix_micros().unsigned_abs());
                 let may_repeat = self.exec.unit.is_node_local || at.is_some();
                 let changed = self.scripts.change_libraries(
                     (command.name, may_repeat, at),
