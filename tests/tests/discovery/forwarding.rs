@@ -306,9 +306,12 @@ fn function_libraries_reach_all_members_also_one_that_was_down() {
         "kept"
     );
 
-    // It is deleted on a member that may not have it yet.
-    client.ask(&["FUNCTION", "LOAD", &library("brief", 1)]);
-    assert_eq!(members.connect(A).run("FUNCTION DELETE brief"), Reply::ok());
+    // Each is deleted on a member that may not have it yet, often within the same millisecond.
+    let mut other = members.connect(A);
+    for name in (0..50).map(|number| format!("brief{number}")) {
+        client.ask(&["FUNCTION", "LOAD", &library(&name, 1)]);
+        assert_eq!(other.ask(&["FUNCTION", "DELETE", &name]), Reply::ok());
+    }
 
     members.kill(C);
     client.ask(&["FUNCTION", "LOAD", "REPLACE", &library("kept", 2)]);
