@@ -246,7 +246,11 @@ impl Worker {
         let there: Vec<_> = there.collect();
         let is_same = there.iter().all(|value| *value == there[0]);
         let is_whole = there.is_empty() || there.len() == values.len();
-        if !is_same || !is_whole {
+        let is_salvaged = || {
+            let below = play.salvaged.borrow().get(&scope).copied().unwrap_or(0);
+            (0..below).any(|value| *there[0] == Reply::Bulk(value.to_string().into()))
+        };
+        if !(is_same && (is_whole || is_salvaged())) {
             let what = format!("n{node} shows {values:?} of '{prefix}'");
             play.accuse(Violation::new("ingest_all_or_nothing", what));
         }

@@ -71,6 +71,8 @@ pub(crate) struct Play {
     /// The keys whose last acknowledged write a take-over has lost, with their scopes.
     lost: RefCell<Vec<(usize, String, Ack)>>,
     values: Cell<u64>,
+    /// By scope: the values below this one were written before the operator salvaged a half-loaded copy.
+    salvaged: RefCell<BTreeMap<usize, u64>>,
     /// What the administrator is to move.
     order: Cell<Option<Order>>,
 }
@@ -127,6 +129,7 @@ impl Scene for Play {
             table,
             disks: RefCell::default(),
             ledgers: RefCell::default(),
+            salvaged: RefCell::default(),
             lost: RefCell::default(),
             values: Cell::new(0),
             order: Cell::new(None),

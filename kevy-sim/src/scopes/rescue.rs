@@ -14,14 +14,19 @@ const CLIENT: u32 = 702;
 const LOOKS_EVERY: Duration = Duration::from_millis(500);
 
 impl Play {
-    /// The position of a member's copy of a scope, by its log. Keys of unknown state have the lowest, and no keys have none.
-    pub(super) fn copy_of(&self, member: usize, scope: usize) -> Option<Position> {
+    /// What a member has of a scope, by its log.
+    fn contents_of(&self, member: usize, scope: usize) -> Option<Contents> {
         let copies = copies_on(&self.disks.borrow()[member])?;
         let (_, regions) = copies
             .0
             .iter()
             .find(|(_, of)| **of.stem() == *self.observer.stem(scope))?;
-        match regions.outer() {
+        Some(regions.outer().clone())
+    }
+
+    /// The position of that copy. Keys of unknown state have the lowest, and no keys have none.
+    pub(super) fn copy_of(&self, member: usize, scope: usize) -> Option<Position> {
+        match self.contents_of(member, scope)? {
             Contents::Empty => None,
             Contents::Unknown | Contents::Partial => Some(Position::default()),
             Contents::Whole(history) => Some(history.position()),
@@ -62,6 +67,10 @@ async fn take_over(visitor: &mut Visitor<Play>, member: usize, scope: usize) -> 
     let play = Rc::clone(&visitor.play);
     let name = play.name_of_scope(scope);
     let before = play.observer.force(scope, Some(member));
+    let salvaged = play.salvaged.borrow().clone();
+    if play.contents_of(member, scope) == Some(Contents::Partial) {
+        play.salvaged.borrow_mut().insert(scope, play.next_value());
+    }
     visitor.go_to(member);
     let replies = visitor
         .ask(vec![request(["SCOPE", "TAKEOVER", &name])])
@@ -70,6 +79,7 @@ async fn take_over(visitor: &mut Visitor<Play>, member: usize, scope: usize) -> 
     play.findings().note(member, what);
     if let Some([Reply::Error(_)]) = replies.as_deref() {
         play.observer.force(scope, before);
+        play.salvaged.replace(salvaged);
         return false;
     }
     play.context().marks.perform(Operation::Takeover);
