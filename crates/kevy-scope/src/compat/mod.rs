@@ -12,7 +12,11 @@
 //! * **Moving.** [Invite](Ownership::invite) the target, and call [`Ownership::begin_move`] when it has caught up. The keys travel in
 //!   the scope's stream, so the frames of the move only begin and seal it.
 
+mod move_source;
+mod move_target;
 mod ownership;
 mod region;
 
+pub use move_source::{CHUNK_BYTES, MoveSource, SourceStep};
+pub use move_target::{MoveTarget, TargetStep};
 pub use ownership::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};

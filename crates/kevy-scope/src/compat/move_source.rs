@@ -11,9 +11,9 @@
 //! committed. From `committing` on it happens, however often either side crashes.
 
 use crate::ScopeIndex;
+use crate::moving::{MoveFault, MovePhase};
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::{IngestFrame, MoveId, Term, put_items_frame};
@@ -37,26 +37,6 @@ pub struct MoveSource {
     bytes: u64,
 }
 
-/// How far a move is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MovePhase {
-    /// Writes are refused, and those accepted before are being finished.
-    Quiescing,
-    /// The target is asked whether it takes the scope.
-    Beginning,
-    /// The next keys are being read.
-    Reading,
-    /// They are on their way.
-    Sending {
-        /// They are the last.
-        last: bool,
-    },
-    /// The target makes everything durable.
-    Sealing,
-    /// The commit is being made durable.
-    Committing,
-}
-
 /// What is to be done next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceStep {
@@ -70,30 +50,6 @@ pub enum SourceStep {
     Abort(MoveFault),
     /// Nothing.
     Wait,
-}
-
-/// Why a move is off.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MoveFault {
-    /// The target refused, or could not be reached; with its reply.
-    Target(String),
-    /// The target is not heard any more.
-    TargetDown,
-    /// Somebody called it off.
-    Called,
-    /// Writes have waited long enough.
-    TooLong,
-    /// The source has lost its majority, or the scope.
-    NotWriter,
-}
-
-/// What came of a move.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The target is the writer.
-    Committed,
-    /// The source is, as before.
-    Aborted(MoveFault),
 }
 
 impl MoveSource {
@@ -233,30 +189,6 @@ impl MoveSource {
     /// How many bytes of keys and values.
     pub fn bytes(&self) -> u64 {
         self.bytes
-    }
-}
-
-impl fmt::Display for MoveFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Target(text) => write!(f, "the transfer failed: {text}"),
-            Self::TargetDown => f.write_str("the target is unreachable"),
-            Self::Called => f.write_str("it was aborted"),
-            Self::TooLong => f.write_str("writes were quiesced for too long"),
-            Self::NotWriter => f.write_str("the source is no longer the writer"),
-        }
-    }
-}
-
-impl fmt::Display for MovePhase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Quiescing => "quiescing",
-            Self::Beginning => "beginning",
-            Self::Reading | Self::Sending { .. } => "sending",
-            Self::Sealing => "sealing",
-            Self::Committing => "committing",
-        })
     }
 }
 

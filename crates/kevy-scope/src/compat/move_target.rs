@@ -2,11 +2,9 @@
 
 use crate::ScopeIndex;
 use crate::effect::Ticket;
-use alloc::string::String;
-use alloc::vec::Vec;
+use crate::moving::TargetRefusal;
 use core::time::Duration;
-use kevy_proto::election::NodeId;
-use kevy_proto::scope::{IngestFault, Items, Staged, Term};
+use kevy_proto::scope::{Items, Staged, Term};
 use kevy_proto::time::Instant;
 
 /// The target of a move that receives.
@@ -39,58 +37,6 @@ pub enum TargetStep<'a> {
     Seal,
     /// Reply that it is done already.
     Done,
-}
-
-/// Why a frame, and with it its move, is refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TargetRefusal {
-    /// The bytes are no frame.
-    #[error("ERR {0}")]
-    Frame(IngestFault),
-    /// This server has no scopes.
-    #[error("ERR this server has no scopes")]
-    NoScopes,
-    /// There is no scope with this prefix.
-    #[error("ERR there is no scope '{}' here", .0.escape_ascii())]
-    UnknownScope(Vec<u8>),
-    /// The move is meant for this other member.
-    #[error("ERR the move is meant for '{0}'")]
-    NotTarget(NodeId),
-    /// The source is no member.
-    #[error("ERR '{0}' is not in peers here")]
-    NotMember(NodeId),
-    /// The target knows a newer term than the source's: this member holds it, or did.
-    #[error("ERR the scope has another writer, '{0}'")]
-    NewerTerm(NodeId),
-    /// Another move to this target is unfinished.
-    #[error("ERR another move to this server is in progress; retry when it has ended")]
-    Busy,
-    /// What was given away earlier is still being deleted here.
-    #[error("ERR the scope's former keys are still being deleted here; retry later")]
-    Leftover,
-    /// It has lost its memory, and does not know yet who writes what.
-    #[error("ERR this server has not learned the scopes' writers yet; retry later")]
-    Blank,
-    /// No such move was begun here, or it is over.
-    #[error("ERR no such move is in progress here")]
-    UnknownMove,
-    /// A frame is missing, or comes before the one before it was answered.
-    #[error("ERR a frame of the move arrived out of order")]
-    OutOfTurn,
-    /// It is not as many frames, keys and bytes as were announced.
-    #[error("ERR the received data is incomplete")]
-    Count,
-    /// A key was refused.
-    #[error("ERR key '{}' was refused: {reason}", .key.escape_ascii())]
-    Item {
-        /// Which.
-        key: Vec<u8>,
-        /// Why, with its code: `WRONGTYPE ...`, `OOM ...`.
-        reason: String,
-    },
-    /// What is staged could not be made durable.
-    #[error("ERR cannot store the received data: {0}")]
-    Storage(String),
 }
 
 impl MoveTarget {
@@ -223,6 +169,8 @@ impl MoveTarget {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use alloc::vec::Vec;
+    use kevy_proto::election::NodeId;
     use kevy_proto::scope::{IngestFrame, Item, MoveId, decode_ingest, put_item, put_items_frame};
 
     fn target() -> MoveTarget {

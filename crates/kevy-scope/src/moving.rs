@@ -1,0 +1,129 @@
+//! A scope on its way from one writer to another.
+
+pub use crate::compat::{CHUNK_BYTES, MoveSource, MoveTarget, SourceStep, TargetStep};
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use kevy_proto::election::NodeId;
+use kevy_proto::scope::IngestFault;
+
+/// How far a move is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MovePhase {
+    /// Writes are refused, and those accepted before are being finished.
+    Quiescing,
+    /// The target is asked whether it takes the scope.
+    Beginning,
+    /// The next keys are being read.
+    Reading,
+    /// They are on their way.
+    Sending {
+        /// They are the last.
+        last: bool,
+    },
+    /// The target makes everything durable.
+    Sealing,
+    /// The commit is being made durable.
+    Committing,
+}
+
+/// Why a move is off.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MoveFault {
+    /// The target refused, or could not be reached; with its reply.
+    Target(String),
+    /// The target is not heard any more.
+    TargetDown,
+    /// Somebody called it off.
+    Called,
+    /// Writes have waited long enough.
+    TooLong,
+    /// The source has lost its majority, or the scope.
+    NotWriter,
+}
+
+/// What came of a move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The target is the writer.
+    Committed,
+    /// The source is, as before.
+    Aborted(MoveFault),
+}
+
+impl fmt::Display for MoveFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Target(text) => write!(f, "the transfer failed: {text}"),
+            Self::TargetDown => f.write_str("the target is unreachable"),
+            Self::Called => f.write_str("it was aborted"),
+            Self::TooLong => f.write_str("writes were quiesced for too long"),
+            Self::NotWriter => f.write_str("the source is no longer the writer"),
+        }
+    }
+}
+
+impl fmt::Display for MovePhase {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Quiescing => "quiescing",
+            Self::Beginning => "beginning",
+            Self::Reading | Self::Sending { .. } => "sending",
+            Self::Sealing => "sealing",
+            Self::Committing => "committing",
+        })
+    }
+}
+
+/// Why a frame, and with it its move, is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TargetRefusal {
+    /// The bytes are no frame.
+    #[error("ERR {0}")]
+    Frame(IngestFault),
+    /// This server has no scopes.
+    #[error("ERR this server has no scopes")]
+    NoScopes,
+    /// There is no scope with this prefix.
+    #[error("ERR there is no scope '{}' here", .0.escape_ascii())]
+    UnknownScope(Vec<u8>),
+    /// The move is meant for this other member.
+    #[error("ERR the move is meant for '{0}'")]
+    NotTarget(NodeId),
+    /// The source is no member.
+    #[error("ERR '{0}' is not in peers here")]
+    NotMember(NodeId),
+    /// The target knows a newer term than the source's: this member holds it, or did.
+    #[error("ERR the scope has another writer, '{0}'")]
+    NewerTerm(NodeId),
+    /// Another move to this target is unfinished.
+    #[error("ERR another move to this server is in progress; retry when it has ended")]
+    Busy,
+    /// What was given away earlier is still being deleted here.
+    #[error("ERR the scope's former keys are still being deleted here; retry later")]
+    Leftover,
+    /// It has lost its memory, and does not know yet who writes what.
+    #[error("ERR this server has not learned the scopes' writers yet; retry later")]
+    Blank,
+    /// No such move was begun here, or it is over.
+    #[error("ERR no such move is in progress here")]
+    UnknownMove,
+    /// A frame is missing, or comes before the one before it was answered.
+    #[error("ERR a frame of the move arrived out of order")]
+    OutOfTurn,
+    /// It is not as many frames, keys and bytes as were announced.
+    #[error("ERR the received data is incomplete")]
+    Count,
+    /// A key was refused.
+    #[error("ERR key '{}' was refused: {reason}", .key.escape_ascii())]
+    Item {
+        /// Which.
+        key: Vec<u8>,
+        /// Why, with its code: `WRONGTYPE ...`, `OOM ...`.
+        reason: String,
+    },
+    /// What is staged could not be made durable.
+    #[error("ERR cannot store the received data: {0}")]
+    Storage(String),
+}
