@@ -354,12 +354,29 @@ impl Domain {
     /// Whether the status has changed in a way that others wait for. Positions wait for the next round.
     pub(super) fn take_news(&mut self, peers: &Peers) -> bool {
         let news = Some((
-            self.role(),
+            self.announced_role(peers),
             self.is_free(peers),
             self.announced_resignation(),
             self.local.wishes,
         ));
         core::mem::replace(&mut self.announced, news) != news
+    }
+
+    /// Whether this member leads, and hears no majority. The others may still hear it.
+    fn is_isolated(&self, peers: &Peers) -> bool {
+        self.leads()
+            && !peers
+                .quorum()
+                .is_met(peers.others().filter(|index| !peers.is_down(*index)))
+    }
+
+    /// An isolated writer asks for no promises. They could not renew its lease, and would keep the others from replacing it.
+    fn announced_role(&self, peers: &Peers) -> RoleName {
+        if self.is_isolated(peers) {
+            RoleName::Follower
+        } else {
+            self.role()
+        }
     }
 
     fn announced_resignation(&self) -> Resignation {
@@ -380,7 +397,7 @@ impl Domain {
         Status {
             role: match ballot {
                 None => RoleName::Recovering,
-                Some(_) if is_current => self.role(),
+                Some(_) if is_current => self.announced_role(peers),
                 Some(_) => RoleName::Follower,
             },
             ballot: ballot
@@ -394,7 +411,11 @@ impl Domain {
             resignation: self.announced_resignation(),
             copies: self.local.copies.clone(),
             wishes: Wishes {
-                priority: self.local.wishes.priority.filter(|_| self.may_stand(peers)),
+                priority: self
+                    .local
+                    .wishes
+                    .priority
+                    .filter(|_| self.may_stand(peers) && !self.is_isolated(peers)),
                 ..self.local.wishes
             },
         }

@@ -144,6 +144,11 @@ impl Peers {
         !is_silent && self.heartbeats.is_heard_by(index, self.now)
     }
 
+    /// Whether the elections that follow a start of the whole group may still be under way.
+    pub fn has_just_started(&self) -> bool {
+        self.now < self.heartbeats.startup_end() + self.timing().down_after * 2
+    }
+
     /// Where a member without scopes streams its log.
     pub fn stream_port(&self, index: usize) -> Option<u16> {
         self.all[index].stream_port

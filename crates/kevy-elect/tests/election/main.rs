@@ -3,5 +3,6 @@
 mod cluster;
 mod conversations;
 mod model;
+mod one_way;
 mod reconfiguration;
 mod tables;
