@@ -2,7 +2,7 @@
 //! have the same, what take-overs have lost is in a file, and nothing of any move is left.
 
 use super::Play;
-use super::clients::{GROUP, Worker};
+use super::clients::{DATABASES, GROUP, Worker, in_database};
 use super::values::Kind;
 use crate::checks::Violation;
 use crate::checks::durability::{Ack, Losses};
@@ -115,6 +115,11 @@ fn reads(play: &Play, prefix: &str) -> Vec<Request> {
     values
         .flatten()
         .chain(texts.map(|key| request(["GET", &key])))
+        .chain(
+            DATABASES
+                .iter()
+                .flat_map(|of| in_database(of, request(["GET", &format!("{prefix}odd")]))),
+        )
         .collect()
 }
 

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// Keys of a group, on whatever shards.
 pub(super) const GROUP: [&str; 4] = ["g1", "g2", "g3", "g4"];
+/// The databases that are flushed and swapped.
+pub(super) const DATABASES: [&str; 2] = ["11", "12"];
 /// What a write may be refused with. Nothing of it was done then, but for the last, where nobody knows.
 const REFUSALS: [&str; 10] = [
     "MISDIRECTED writer is ",
@@ -256,7 +258,7 @@ impl Worker {
         }
     }
 
-    /// Things that are refused, or wait until the scope goes elsewhere.
+    /// Things that are refused, that wait until the scope goes elsewhere, or that change all scopes of a member.
     async fn try_odd_things(&mut self, scope: usize) {
         let play = Rc::clone(&self.visitor.play);
         let prefix = &play.prefixes[scope];
@@ -265,13 +267,25 @@ impl Worker {
             format!("{prefix}odd"),
             format!("{}odd", play.prefixes[other]),
         );
-        let odd = match self.visitor.rng.below(3) {
-            0 => request(["MSET", &one, "1", &two, "2"]),
-            1 => request(["BLPOP", &format!("{prefix}queue"), "0.5"]),
-            _ => request(["DEL", &one, &two]),
+        let ([first, second], value) = (DATABASES, play.next_value().to_string());
+        let odd = match self.visitor.rng.below(8) {
+            0 => vec![request(["MSET", &one, "1", &two, "2"])],
+            1 => vec![request(["BLPOP", &format!("{prefix}queue"), "0.5"])],
+            2 => vec![request(["DEL", &one, &two])],
+            3 | 4 => in_database(first, request(["SET", &one, &value])),
+            5 => in_database(second, request(["FLUSHDB"])),
+            _ => vec![request(["SWAPDB", first, second])],
         };
-        self.ask_writer(scope, vec![odd]).await;
+        self.ask_writer(scope, odd).await;
     }
+}
+
+pub(super) fn in_database(database: &str, command: Request) -> Vec<Request> {
+    vec![
+        request(["SELECT", database]),
+        command,
+        request(["SELECT", "0"]),
+    ]
 }
 
 impl Round {
