@@ -48,7 +48,7 @@ const SERVE: Step = Shell("kevy --dir data --port 6004 &");
 const AGAIN: Step = Shell("redis-cli -p 6004 shutdown; wait $!; rm -r data");
 
 #[rustfmt::skip]
-const WALKTHROUGHS: [Walkthrough; 9] = [
+const WALKTHROUGHS: [Walkthrough; 10] = [
     ("CLUSTER", &[Block("Cluster mode", 0)], &["0-8191", "8192-16383", "MOVED 12182 127.0.0.1:6006", "OK\nOK\n"]),
     (
         "AVAILABILITY",
@@ -95,6 +95,11 @@ const WALKTHROUGHS: [Walkthrough; 9] = [
           Shell("redis-cli -p 6004 set later 'from kevy'; until redis-cli -p 6379 get later | grep kevy; do sleep 0.1; done"), GET],
         &["from kevy", "from redis"],
     ),
+    // The script reads the clock right after it has paused the Redis, and is interrupted there.
+    ("MIGRATING", &[Shell(REDIS), Block("Move without downtime", 0), Block("Move without downtime", 1),
+        Shell("set +e; date() { read -r _ _ _ script _ < /proc/$BASHPID/stat; kill -TERM $script; echo 0; }"), Block("Move without downtime", 2),
+        Shell("redis-cli -p 6379 incrby unpaused 77; redis-cli -p 6004 role")],
+        &["OK\nOK\nNot cut over", "77\n", "slave\n"]),
     ("MONITORING", &[Block("Metrics and probes", 0)], &["ok\n", "kevy_shard_keys{shard=\"1\"}", "Shards of 127.0.0.1:6004"]),
     ("SCOPES", &[Block("Example", 0)], &["MISDIRECTED writer is 127.0.0.1:6004", "OK\n", "10\n"]),
 ];
