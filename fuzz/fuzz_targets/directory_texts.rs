@@ -46,7 +46,10 @@ fn check_texts(text: &str) {
         assert_eq!(GroupFile::decode(known.encode().as_bytes()), Some(known));
     }
     if let Some(writers) = decode_writers(file.as_bytes()) {
-        assert_eq!(decode_writers(encode_writers(&writers).as_bytes()), Some(writers));
+        assert_eq!(
+            decode_writers(encode_writers(&writers).as_bytes()),
+            Some(writers)
+        );
     }
     if let Some(to) = Addressee::parse(text.as_bytes()) {
         assert_eq!(Addressee::parse(to.to_string().as_bytes()), Some(to));

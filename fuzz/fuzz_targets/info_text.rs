@@ -8,7 +8,11 @@ mod info;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
     let info = info::Info::parse(text);
-    for row in info.rows("shard").values().chain([&info, &info::Info::of_words(text)]) {
+    for row in info
+        .rows("shard")
+        .values()
+        .chain([&info, &info::Info::of_words(text)])
+    {
         assert!(row.number("keys").is_none_or(f64::is_finite));
     }
     assert!(info.named_rows("").count() <= text.lines().count());

@@ -20,10 +20,15 @@ fuzz_target!(|data: &[u8]| {
     let mut link = if choice & 1 == 0 {
         shared.connected(1, now)
     } else {
-        shared.accepted(KEEP_ALIVE_MAGIC.into(), now).expect("the first one")
+        shared
+            .accepted(KEEP_ALIVE_MAGIC.into(), now)
+            .expect("the first one")
     };
     let mut out = Vec::new();
-    for piece in [&[][..]].into_iter().chain(data.chunks(1 + usize::from(choice / 2))) {
+    for piece in [&[][..]]
+        .into_iter()
+        .chain(data.chunks(1 + usize::from(choice / 2)))
+    {
         now = now + Duration::from_millis(50);
         if link.step(piece, &mut out, || now).is_none() {
             break;

@@ -51,7 +51,7 @@ fuzz_target!(|data: &[u8]| {
     let ((mut member, checksum), mut store) = (member(recovered), Store::new());
     let mut files = Files::from([(SCOPE_MEMORY_FILE.into(), file)]);
     run(&mut member, &mut store, &mut files);
-    let mut link = member.handle_accepted(NOW.monotonic);
+    let mut link = member.links_mut().accept(NOW.monotonic);
     member.handle_bytes(link, &PREAMBLE, NOW.monotonic);
     if choice & 1 == 1 {
         member.handle_bytes(link, &encoded(&heartbeat(checksum)), NOW.monotonic);
@@ -212,7 +212,9 @@ fn run(member: &mut Member, store: &mut Store, files: &mut Files) -> Vec<LinkId>
         member.drive(POLICY, NOW.monotonic);
         while let Some(action) = member.poll_action() {
             match action {
-                Action::Connect(link, _) if member.handle_connected(link) => links.push(link),
+                Action::Connect(link, _) if member.links_mut().handle_connected(link) => {
+                    links.push(link)
+                }
                 Action::Barrier(number) => member.handle_barrier(number),
                 Action::Flush(kind, number) => member.handle_flushed(kind, number),
                 _ => {}

@@ -49,11 +49,16 @@ fn serve(bytes: &[u8], piece: usize) {
         feed.publish(&[piece]);
         feed.begin_cut();
         assert_eq!(feed.add_segment(0, Segment::default(), now), Ok(true));
-        if feed.handle_input(1, &mut input, now).is_err() || feed.poll_transmit(1, 16, now).is_err() {
+        if feed.handle_input(1, &mut input, now).is_err() || feed.poll_transmit(1, 16, now).is_err()
+        {
             return;
         }
         feed.handle_time(Lags::new(4096, 64), now);
-        assert!(feed.reports(false, now).iter().all(|of| of.offset <= feed.kept().end));
+        assert!(
+            feed.reports(false, now)
+                .iter()
+                .all(|of| of.offset <= feed.kept().end)
+        );
     }
 }
 

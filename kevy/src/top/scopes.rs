@@ -85,7 +85,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
             format!(
                 "{name} has no room for the scopes that it may take over: it needs {needed}, and maxmemory is {limit}"
             ),
-            "Raise its maxmemory. Otherwise it evicts keys or refuses writes once their writer is stopped",
+            "Raise its maxmemory. A take-over evicts nothing, but leaves the scopes less room to grow, and a move may fail",
         );
     }
     problems

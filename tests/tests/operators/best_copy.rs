@@ -199,3 +199,27 @@ fn a_writer_without_its_disk_fetches_the_scope_from_a_reader_that_is_in_sync() {
     members.write(B, "SET auth:2 v");
     assert_eq!(members.connect(B).run("GET auth:1"), Reply::bulk("v"));
 }
+
+#[test]
+fn a_take_over_evicts_nothing_and_maxmemory_limits_what_is_added() {
+    let mut members = start("bill:=a|b, auth:=b|a", "");
+    let fill = |members: &Members, index, prefix| {
+        for key in 0..60 {
+            members.write(index, &format!("SET {prefix}{key} {}", "x".repeat(20_000)));
+        }
+    };
+    for (index, prefix) in [(A, "bill:"), (B, "auth:")] {
+        members.write(
+            index,
+            "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru",
+        );
+        fill(&members, index, prefix);
+    }
+    stop(&mut members, A);
+    members.write(B, "SET bill:k new");
+    members.write(B, "SET auth:k new");
+    assert_eq!(members.connect(B).run("DBSIZE"), Reply::Integer(122));
+    fill(&members, B, "bill:more");
+    let keys = members.connect(B).run("DBSIZE");
+    assert!(matches!(keys, Reply::Integer(123..170)), "{keys:?}");
+}

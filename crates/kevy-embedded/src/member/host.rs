@@ -161,7 +161,7 @@ impl Host {
     /// After a failure, such as for want of descriptors, the next turn tries again.
     fn accept(&mut self, machine: &mut Machine, now: Instant) {
         while let Ok((stream, _)) = self.listener.accept() {
-            let id = machine.handle_accepted(now);
+            let id = machine.links_mut().accept(now);
             self.add(machine, id, Ok(stream), false);
         }
     }
@@ -183,7 +183,7 @@ impl Host {
                     },
                 );
             }
-            Err(error) => machine.handle_closed(id, &error.to_string()),
+            Err(error) => machine.links_mut().fail(id, error.to_string()),
         }
     }
 
@@ -197,7 +197,7 @@ impl Host {
         self.links.retain(|id, link| {
             let result = step(machine, *id, link, &mut self.buffer);
             result
-                .inspect_err(|error| machine.handle_closed(*id, &error.to_string()))
+                .inspect_err(|error| machine.links_mut().fail(*id, error.to_string()))
                 .is_ok()
         });
         self.links.len() < before
@@ -283,15 +283,18 @@ impl Link {
             return Err(error);
         }
         self.is_connecting = !self.socket.is_writable;
-        if !self.is_connecting && !machine.handle_connected(id) {
+        if !self.is_connecting && !machine.links_mut().handle_connected(id) {
             return Err(ErrorKind::TimedOut.into());
         }
         Ok(!self.is_connecting)
     }
 
     fn send(&mut self, machine: &mut Machine, id: LinkId) -> io::Result<()> {
-        while !self.is_connecting && self.socket.is_writable && !machine.output(id).is_empty() {
-            match self.socket.stream.write(machine.output(id)) {
+        while !self.is_connecting
+            && self.socket.is_writable
+            && !machine.links().output(id).is_empty()
+        {
+            match self.socket.stream.write(machine.links().output(id)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 // The next heartbeat drives it soon enough.
                 Ok(count) => _ = machine.handle_sent(id, count),

@@ -26,6 +26,8 @@ pub(super) struct Shares {
     by_prefix: Vec<Usage>,
     /// The sum over the foreign ones.
     foreign: Usage,
+    /// So many bytes of the others do not count either.
+    exempt_bytes: usize,
     /// The prefix of the key that was announced last, and the totals at that moment.
     changing: usize,
     before: Usage,
@@ -69,20 +71,38 @@ impl Keyspace {
         if self.foreign.is_foreign_at(shares.changing) {
             foreign = foreign.plus(self.total_usage().with(shares.before, usize::wrapping_sub));
         }
+        foreign.bytes += shares.exempt_bytes;
         all.with(foreign, usize::saturating_sub)
     }
 
     /// The bytes of the keys under one prefix of the foreign keys, or 0 while they are not foreign.
     #[doc(hidden)]
     pub fn foreign_bytes_under(&mut self, prefix: &[u8]) -> usize {
-        let at = self.foreign.position(prefix);
-        self.settle_shares(at);
-        let shares = self.shares.as_ref();
-        let shares = shares.filter(|_| self.foreign.is_foreign_at(at));
-        shares.map_or(0, |shares| shares.by_prefix[at].bytes)
+        if self.is_foreign(prefix) {
+            self.bytes_under(prefix)
+        } else {
+            0
+        }
     }
 
-    #[inline]
+    /// The bytes of the keys under one prefix, whether they are foreign or not.
+    #[doc(hidden)]
+    pub fn bytes_under(&mut self, prefix: &[u8]) -> usize {
+        let at = self.foreign.position(prefix);
+        self.settle_shares(at);
+        self.shares
+            .as_ref()
+            .map_or(0, |shares| shares.by_prefix[at].bytes)
+    }
+
+    /// Leaves so many bytes out of [`Keyspace::own_usage`], if there are prefixes.
+    #[doc(hidden)]
+    pub fn set_exempt_bytes(&mut self, bytes: usize) {
+        if let Some(shares) = &mut self.shares {
+            shares.exempt_bytes = bytes;
+        }
+    }
+
     fn total_usage(&self) -> Usage {
         Usage {
             keys: self.len(),
@@ -166,6 +186,7 @@ impl Keyspace {
             Box::new(Shares {
                 by_prefix,
                 foreign: Usage::default(),
+                exempt_bytes: self.shares.as_ref().map_or(0, |of| of.exempt_bytes),
                 changing: count,
                 before: self.total_usage(),
             })

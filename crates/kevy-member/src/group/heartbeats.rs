@@ -1,8 +1,9 @@
-//! Each member connects to each other one to send its heartbeats.
+//! Each member connects to each other one to send its heartbeats, and only reads the connections of the others.
 
-use super::context::Context;
-use super::links::Role;
-use crate::LinkId;
+use super::links::{Links, Role};
+use crate::{Identity, LinkId};
+use kevy_elect::Membership;
+use kevy_elect::group::Group;
 use kevy_proto::domain::Frame;
 use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
@@ -13,82 +14,106 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(200);
 /// How long a connection to a silent member is kept: the network may have forgotten it.
 const RENEW_AFTER: Duration = Duration::from_secs(2);
 
-/// By member.
+/// The connections for heartbeats, by member.
 #[derive(Debug)]
-pub(super) struct Heartbeats(Vec<Peer>);
+pub struct Heartbeats(Vec<Peer>);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 struct Peer {
+    address: String,
     link: Option<LinkId>,
-    /// When the link was asked for; without one, when the next may be.
+    is_open: bool,
+    /// When the link was made; without one, when the next may be asked for.
     since: Instant,
     was_down: bool,
 }
 
 impl Heartbeats {
-    pub(super) fn new(members: usize) -> Self {
-        Self(vec![Peer::default(); members])
+    /// No member is connected yet.
+    pub fn new(membership: &Membership) -> Self {
+        let peers = membership.members().iter().map(|member| Peer {
+            address: format!("{}:{}", member.host, member.elect_port),
+            ..Peer::default()
+        });
+        Self(peers.collect())
     }
 
-    /// A member has connected to this one, so it is worth calling back at once.
-    pub(super) fn note_connected(&mut self, member: usize, now: Instant) {
-        if self.0[member].link.is_none() {
+    /// A heartbeat of `member` has come over `link`. If the link is new, the member is worth calling back at once.
+    pub fn note_heard(&mut self, links: &mut Links, link: LinkId, member: usize, now: Instant) {
+        if links.set_role(link, Role::From(member)) && self.0[member].link.is_none() {
             self.0[member].since = now;
         }
     }
 
-    /// Keeps the connections.
-    pub(super) fn drive(&mut self, cx: &mut Context) {
-        for index in cx.peers().others() {
-            let (peer, id, is_down) = (
-                &mut self.0[index],
-                cx.peers().id(index),
-                cx.peers().is_down(index),
-            );
-            match (std::mem::replace(&mut peer.was_down, is_down), is_down) {
-                (false, true) => tracing::warn!("Member {id} is down"),
-                (true, false) => tracing::info!("Member {id} is up"),
-                _ => {}
-            }
-            let is_stale = !cx.peers().is_connected(index) && peer.since + RENEW_AFTER <= cx.now;
-            if let Some(link) = peer
-                .link
-                .take_if(|link| is_stale || cx.links.fault(*link).is_some())
-            {
-                cx.links.remove(link);
-                peer.since = cx.now + RECONNECT_AFTER;
-            } else if peer.link.is_none() && peer.since <= cx.now {
-                (peer.link, peer.since) = (
-                    Some(
-                        cx.links
-                            .connect(cx.router.peer_address(index), Role::To, cx.now),
-                    ),
-                    cx.now,
-                );
+    /// Whether the connection to a member is open. It closes as soon as that member's process ends.
+    pub fn is_open(&self, member: usize) -> bool {
+        self.0[member].is_open
+    }
+
+    /// The next member that has gone down or come up, and whether it is down.
+    pub fn poll_change(&mut self, group: &Group) -> Option<(usize, bool)> {
+        let mut states = group
+            .peers()
+            .others()
+            .map(|index| (index, group.peers().is_down(index)));
+        states.find(|(index, is_down)| {
+            std::mem::replace(&mut self.0[*index].was_down, *is_down) != *is_down
+        })
+    }
+
+    /// Makes the connections that are due, and gives up those to silent members.
+    pub fn drive(&mut self, links: &mut Links, group: &mut Group, now: Instant) {
+        for index in group.peers().others() {
+            let peer = &mut self.0[index];
+            let is_stale = peer.is_open
+                && !group.peers().is_connected(index)
+                && peer.since + RENEW_AFTER <= now;
+            match peer.link {
+                Some(link) if is_stale || links.fault(link).is_some() => {
+                    links.remove(link);
+                    (peer.link, peer.is_open, peer.since) = (None, false, now + RECONNECT_AFTER);
+                }
+                Some(link) if !peer.is_open && links.is_connected(link) => {
+                    (peer.is_open, peer.since) = (true, now);
+                    group.notify_all();
+                }
+                None if peer.since <= now => {
+                    peer.link = Some(links.connect(peer.address.clone(), Role::To, now))
+                }
+                Some(_) | None => {}
             }
         }
     }
 
     /// Sends what is due. A connection that does not take it loses it: the next heartbeat says it again.
-    pub(super) fn send(&self, cx: &mut Context, own: &Announcement) {
-        while let Some((to, mut heartbeat)) = cx.group.poll_heartbeat() {
-            let mut announcement = Box::new(own.clone());
+    pub fn send(
+        &self,
+        links: &mut Links,
+        (group, identity): (&mut Group, &mut Identity),
+        mut own: impl FnMut() -> Announcement,
+        now: Instant,
+    ) {
+        while let Some((to, mut heartbeat)) = group.poll_heartbeat() {
+            let mut announcement = Box::new(own());
             announcement.is_sick = heartbeat.is_sick;
-            if let Some(link) = self.0[to].link.filter(|link| cx.links.is_draining(*link))
-                && let Some(table) = cx.identity.announce(to, &mut announcement, cx.now)
+            if let Some(link) = self.0[to].link.filter(|link| links.is_draining(*link))
+                && let Some(table) = identity.announce(to, &mut announcement, now)
             {
                 heartbeat.table = table;
-                cx.links
-                    .send(link, &Frame::Heartbeat(heartbeat, announcement));
+                links.send(link, &Frame::Heartbeat(heartbeat, announcement));
             }
         }
     }
 
-    pub(super) fn deadlines(&self, cx: &Context) -> impl Iterator<Item = Instant> {
-        cx.peers()
+    /// When `group` or these connections are due.
+    pub fn deadline(&self, group: &Group) -> Instant {
+        let resting = group
+            .peers()
             .others()
             .map(|index| &self.0[index])
-            .filter(|peer| peer.link.is_none())
+            .filter(|peer| peer.link.is_none());
+        resting
             .map(|peer| peer.since)
+            .fold(group.deadline(), Instant::min)
     }
 }

@@ -4,9 +4,10 @@ use crate::Action;
 use crate::LinkId;
 use bytes::{Buf, BytesMut};
 use kevy_proto::domain::{Frame, MAX_CONTROL_BYTES, PREAMBLE};
+use kevy_proto::election::{NodeId, decode_frame};
 use kevy_proto::time::Instant;
-use kevy_scope::Timing;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 /// The most bytes of entries that may be sent and not yet processed; one more frame of any length may follow.
 const WINDOW_BYTES: u64 = 4 * 1024 * 1024;
@@ -63,8 +64,9 @@ struct Link {
     fault: Option<String>,
 }
 
+/// The connections of one member, in any kind of group.
 #[derive(Debug)]
-pub(super) struct Links {
+pub struct Links {
     by_id: BTreeMap<LinkId, Link>,
     last_id: u64,
     /// How many accepted connections may be without a role.
@@ -72,6 +74,8 @@ pub(super) struct Links {
     /// Silence before this time does not count.
     excused_until: Instant,
     last_fault: Option<String>,
+    /// Who has last connected with the protocol of an earlier release.
+    outdated: Option<NodeId>,
     actions: VecDeque<Action>,
 }
 
@@ -82,13 +86,15 @@ fn cost(frame: &Frame) -> u64 {
 }
 
 impl Links {
-    pub(super) fn new(unknown_max: usize) -> Self {
+    /// At most `unknown_max` accepted connections may be unidentified.
+    pub fn new(unknown_max: usize) -> Self {
         Self {
             by_id: BTreeMap::new(),
             last_id: 0,
             unknown_max,
             excused_until: Instant::default(),
             last_fault: None,
+            outdated: None,
             actions: VecDeque::new(),
         }
     }
@@ -124,7 +130,8 @@ impl Links {
         id
     }
 
-    pub(super) fn accept(&mut self, now: Instant) -> LinkId {
+    /// A connection has come to the election port.
+    pub fn accept(&mut self, now: Instant) -> LinkId {
         let unknown = self.with_role(Role::Unknown);
         if unknown.len() >= self.unknown_max {
             self.remove(unknown[0]);
@@ -155,12 +162,14 @@ impl Links {
         true
     }
 
-    pub(super) fn handle_connected(&mut self, id: LinkId) -> bool {
+    /// A connection that was asked for is there. False if it is not wanted any more.
+    pub fn handle_connected(&mut self, id: LinkId) -> bool {
         let link = self.by_id.get_mut(&id).filter(|link| link.fault.is_none());
         link.map(|link| link.is_connected = true).is_some()
     }
 
-    pub(super) fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
+    /// Bytes have come.
+    pub fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
         let link = self.by_id.get_mut(&id);
         if let Some(link) = link.filter(|link| !matches!(link.role, Role::To | Role::Closing)) {
             link.input.extend_from_slice(bytes);
@@ -169,12 +178,19 @@ impl Links {
     }
 
     /// Decodes what has come. Frames of a stream go to its inbox; the next other one is returned.
-    pub(super) fn poll_frame(&mut self, id: LinkId) -> Option<Frame> {
+    pub fn poll_frame(&mut self, id: LinkId) -> Option<Frame> {
         let link = self
             .by_id
             .get_mut(&id)
             .filter(|link| link.fault.is_none())?;
-        link.poll_frame().unwrap_or_else(|fault| {
+        let polled = link.poll_frame();
+        if polled.is_err()
+            && link.is_new
+            && let Ok(Some((envelope, _))) = decode_frame(&link.input)
+        {
+            self.outdated = Some(envelope.from);
+        }
+        polled.unwrap_or_else(|fault| {
             // A member of another release connects again and again.
             if self.last_fault.replace(fault.clone()).as_ref() != Some(&fault) {
                 tracing::warn!("Closing a connection between members: {fault}");
@@ -185,7 +201,7 @@ impl Links {
     }
 
     /// The connection has ended, or is to end, for a reason that its user will ask for.
-    pub(super) fn fail(&mut self, id: LinkId, reason: String) {
+    pub fn fail(&mut self, id: LinkId, reason: String) {
         let Some(link) = self.by_id.get_mut(&id) else {
             return;
         };
@@ -196,6 +212,15 @@ impl Links {
             (link.input, link.output) = (BytesMut::new(), BytesMut::new());
             self.actions.push_back(Action::Close(id));
         }
+    }
+
+    /// The sender of the last frame, if that was refused for being of an earlier release.
+    pub fn take_outdated(&mut self) -> Option<NodeId> {
+        self.outdated.take()
+    }
+
+    pub(super) fn is_connected(&self, id: LinkId) -> bool {
+        self.by_id.get(&id).is_some_and(|link| link.is_connected)
     }
 
     pub(super) fn fault(&self, id: LinkId) -> Option<&str> {
@@ -213,7 +238,8 @@ impl Links {
         }
     }
 
-    pub(super) fn remove(&mut self, id: LinkId) {
+    /// Closes a connection, and forgets it.
+    pub fn remove(&mut self, id: LinkId) {
         if self
             .by_id
             .remove(&id)
@@ -279,12 +305,12 @@ impl Links {
     }
 
     /// This member or another was busy with a slow command at `at`.
-    pub(super) fn excuse_silence(&mut self, at: Instant) {
+    pub fn excuse_silence(&mut self, at: Instant) {
         self.excused_until = self.excused_until.max(at);
     }
 
     /// Gives up silent connections, sends credit, and announces output. Last in a turn.
-    pub(super) fn drive(&mut self, timing: &Timing, now: Instant) {
+    pub fn drive(&mut self, down_after: Duration, now: Instant) {
         let mut silent = Vec::new();
         for (id, link) in self
             .by_id
@@ -292,14 +318,14 @@ impl Links {
             .filter(|(_, link)| link.fault.is_none())
         {
             let is_one_way = link.role == Role::To && link.is_connected;
-            if !is_one_way && link.heard_at.max(self.excused_until) + timing.down_after <= now {
+            if !is_one_way && link.heard_at.max(self.excused_until) + down_after <= now {
                 silent.push(*id);
                 continue;
             }
             // Credit for records goes out with their acknowledgement, which follows them soon.
             let is_due = link.owed >= WINDOW_BYTES / 8
                 || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
-                || link.credited_at + timing.down_after / KEEPALIVES <= now;
+                || link.credited_at + down_after / KEEPALIVES <= now;
             if link.role == Role::Stream && is_due {
                 Frame::Credit(std::mem::take(&mut link.owed)).encode(&mut link.output);
                 (link.credited_at, link.is_credit_due) = (now, false);
@@ -314,11 +340,13 @@ impl Links {
         }
     }
 
-    pub(super) fn output(&self, id: LinkId) -> &[u8] {
+    /// What is to be sent over a connection.
+    pub fn output(&self, id: LinkId) -> &[u8] {
         self.by_id.get(&id).map_or(&[], |link| &link.output)
     }
 
-    pub(super) fn handle_sent(&mut self, id: LinkId, count: usize) {
+    /// `count` bytes of that were sent.
+    pub fn handle_sent(&mut self, id: LinkId, count: usize) {
         let Some(link) = self.by_id.get_mut(&id).filter(|link| link.fault.is_none()) else {
             return;
         };
@@ -329,7 +357,8 @@ impl Links {
         }
     }
 
-    pub(super) fn poll_action(&mut self) -> Option<Action> {
+    /// The next connection to make, to send over or to close.
+    pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }
 

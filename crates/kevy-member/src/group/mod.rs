@@ -26,6 +26,8 @@ mod upgrade;
 mod view;
 
 pub use feeds::{Changed, Feeds, Written};
+pub use heartbeats::Heartbeats;
 pub use host::{Host, Recovered};
 pub use kevy_scope::Exit;
+pub use links::Links;
 pub use member::Member;

@@ -215,6 +215,16 @@ pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
     }
 }
 
+/// The member in whose place this one opens a term, if any.
+pub(super) fn taken_from(cx: &Context, scope: ScopeIndex) -> Option<NodeId> {
+    if cx.is_unscoped(scope) {
+        return Some(cx.domain(scope).in_sync()?.writer).filter(|last| *last != cx.own());
+    }
+    placement(cx, scope)
+        .is_takeover
+        .then(|| cx.row(scope).writer)
+}
+
 /// The members that can be in the in-sync set from the start of a term, because they have every acknowledged write.
 pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, Position)> {
     let (domain, history) = (cx.domain(scope), cx.copy(scope).history());

@@ -29,6 +29,8 @@ pub(super) struct Scope {
     /// The last term in which this member has waited as a fallback, and the last in which a client has asked it to write.
     stood_in: u64,
     written_in: u64,
+    /// Some member has led the scope in this run.
+    pub(super) has_had_winner: bool,
 }
 
 /// A term in which this member writes.
@@ -36,6 +38,8 @@ pub(super) struct Scope {
 pub(super) struct Term {
     pub(super) source: Source,
     pub(super) changes: Changes,
+    /// The member in whose place this one writes, whose `maxmemory` has limited the keys so far.
+    pub(super) taken_from: Option<NodeId>,
     /// The first record is durable behind this flush.
     flush: u64,
     /// Once the term is lost: behind this barrier no thread has its lease.
@@ -68,11 +72,19 @@ impl Scope {
             supply: None,
             stood_in: 0,
             written_in: 0,
+            has_had_winner: false,
         }
     }
 
     pub(super) fn source(&self) -> Option<&Source> {
         self.term.as_ref().map(|term| &term.source)
+    }
+
+    /// The term, while clients, expiry and eviction change the keys.
+    pub(super) fn changing_term(&self) -> Option<&Term> {
+        self.term
+            .as_ref()
+            .filter(|term| matches!(term.changes, Changes::Allowed | Changes::Quiescing(_)))
     }
 
     /// Whether this member has lost a term whose writes may still run. No ballot of a later term is stored until then.
@@ -338,6 +350,7 @@ impl Scope {
         self.term = Some(Term {
             source: Source::new(cx, scope, start),
             changes: Changes::Stopped,
+            taken_from: placement::taken_from(cx, scope),
             flush: cx.flushes.request(Durability::Forced),
             closing: None,
             in_transit: self

@@ -37,7 +37,7 @@ impl Elector {
         if self.is_changing_role(cx.replication) || cx.replication.is_replica() {
             return Err(IN_PROGRESS);
         }
-        let best = self.best_follower(cx.peers);
+        let best = self.best_follower();
         let id = best.filter(|_| self.domain().may_acknowledge(cx.env.clock()));
         let id = id.ok_or(NO_REPLICA)?;
         let (host, port) = self.client_address(id).ok_or(NO_REPLICA)?;

@@ -5,7 +5,6 @@ use super::report::publish;
 use super::{Context, Elector};
 use crate::base::Caller;
 use crate::group::FailoverState;
-use crate::peers::Peers;
 use crate::replication::{Replication, RoleWish, ShardMessage};
 use kevy_elect::{Effect, Member};
 use kevy_proto::domain::{RoleName, Successor};
@@ -92,15 +91,12 @@ impl Elector {
             .filter(|member| member.id != membership.own().id)
     }
 
-    fn is_reachable(&self, peers: &Peers, index: usize) -> bool {
-        self.status(index).is_some() && peers.is_open(index)
+    fn is_reachable(&self, index: usize) -> bool {
+        self.status(index).is_some() && self.heartbeats.is_open(index)
     }
 
     /// The followers that could be elected, each with the round that it has last answered and its position.
-    fn followers(
-        &self,
-        peers: &Peers,
-    ) -> impl Iterator<Item = (Instant, kevy_proto::domain::Position, NodeId)> {
+    fn followers(&self) -> impl Iterator<Item = (Instant, kevy_proto::domain::Position, NodeId)> {
         let would_stand = |index: &usize| {
             self.status(*index)
                 .is_some_and(|status| status.wishes.priority.is_some())
@@ -108,7 +104,7 @@ impl Elector {
         let able = self
             .members()
             .others()
-            .filter(|index| peers.is_open(*index))
+            .filter(|index| self.heartbeats.is_open(*index))
             .filter(would_stand);
         able.filter_map(|index| {
             Some((
@@ -120,10 +116,10 @@ impl Elector {
     }
 
     /// The best target of a hand-over: the furthest of the followers that have answered lately.
-    pub(super) fn best_follower(&self, peers: &Peers) -> Option<NodeId> {
-        let (latest, ..) = self.followers(peers).max()?;
+    pub(super) fn best_follower(&self) -> Option<NodeId> {
+        let (latest, ..) = self.followers().max()?;
         let recent = self
-            .followers(peers)
+            .followers()
             .filter(|(at, ..)| latest <= *at + self.members().config().timing.heartbeat * 2);
         recent
             .max_by_key(|(at, position, _)| (*position, *at))
@@ -176,16 +172,16 @@ impl Elector {
     }
 
     /// The address in `peers` of the best target for a `FAILOVER`.
-    pub(crate) fn best_member(&self, peers: &Peers) -> Option<(String, u16)> {
-        self.client_address(self.best_follower(peers)?)
+    pub(crate) fn best_member(&self) -> Option<(String, u16)> {
+        self.client_address(self.best_follower()?)
     }
 
     /// Whether another member leads, or could be elected with this one's vote.
-    pub(crate) fn succession(&self, peers: &Peers) -> Succession {
+    pub(crate) fn succession(&self) -> Succession {
         let (quorum, reachable) = (self.members().quorum(), || {
             self.members()
                 .others()
-                .filter(|index| self.is_reachable(peers, *index))
+                .filter(|index| self.is_reachable(*index))
         });
         if !self.leads() && self.primary().is_some() {
             Succession::Complete
@@ -206,7 +202,7 @@ impl Elector {
         }
         self.probe(self.membership.own().id, since, now);
         let ready = self
-            .followers(cx.peers)
+            .followers()
             .find(|(at, position, _)| *at >= since && *position >= position_of(self.position));
         if !self.is_changing_role(cx.replication)
             && !cx.replication.is_replica()

@@ -13,6 +13,7 @@
 
 mod ballot;
 mod bootstrap;
+mod connections;
 mod discovery;
 mod handover;
 mod machine;
@@ -31,7 +32,7 @@ pub use ballot::{BallotError, read_ballot};
 pub(crate) use handover::Succession;
 pub(crate) use state::ElectionState;
 
-use crate::base::{Env, Mutation, Slot};
+use crate::base::Env;
 use crate::group::own_announcement;
 use crate::peers::Peers;
 use crate::replication::{Replication, ShardMessage};
@@ -39,15 +40,17 @@ use bootstrap::Bootstrap;
 use kevy_elect::Membership;
 use kevy_elect::group::{Config, Group};
 use kevy_member::Identity;
-use kevy_proto::domain::Frame;
+use kevy_member::group::{Heartbeats, Links};
 use kevy_proto::election::{Ballot, Discovery, NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History};
 use kevy_proto::time::Instant;
 use misplaced::Misplaced;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use steps::{Planned, Step};
 
+/// How many accepted connections may be unidentified, for each member.
+const SPARE_LINKS_PER_MEMBER: usize = 4;
 /// After a ballot could not be written it is tried again.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
@@ -74,6 +77,10 @@ pub(crate) enum Event {
 pub(crate) struct Elector {
     group: Group,
     membership: Membership,
+    links: Links,
+    heartbeats: Heartbeats,
+    /// The members that have last connected with the protocol of an earlier release.
+    outdated: BTreeSet<NodeId>,
     /// Something was handed in since the machine last advanced, or else when it is due.
     has_news: bool,
     advance_at: Instant,
@@ -171,6 +178,9 @@ impl Elector {
             misplaced,
             discovery: Discovery::new(own, members),
             group: Group::new(config, ballot.as_slice(), entropy, now),
+            links: Links::new(members * SPARE_LINKS_PER_MEMBER),
+            heartbeats: Heartbeats::new(&membership),
+            outdated: BTreeSet::new(),
             membership,
             has_news: true,
             advance_at: now,
@@ -199,6 +209,8 @@ impl Elector {
         let now = env.clock();
         for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {
             self.group.handle_contact(member, &contact);
+            self.links
+                .excuse_silence(contact.heard_at().unwrap_or_default());
             self.has_news = true;
         }
         now
@@ -220,10 +232,7 @@ impl Elector {
             }
         }
         self.tell_lease(cx);
-        cx.peers
-            .tend_member_links(cx.env, now, |index| !self.members().is_connected(index));
         self.send_heartbeats(cx, now);
-        cx.peers.announce_member_links(cx.env);
         self.is_stranded(now)
             .then_some(Event::RollBack)
             .or(self.identity.needs_restart().then_some(Event::ExtendTable))
@@ -239,47 +248,8 @@ impl Elector {
         self.plan_steps(cx, now);
         self.drive_handover(cx, now);
         cx.env.set_needs_resync(!self.domain().ballot().is_trusted);
-        self.advance_at = self.group.deadline();
-    }
-
-    fn send_heartbeats(&mut self, cx: &mut Context<'_>, now: Instant) {
-        while !self.is_yielding
-            && let Some((to, mut heartbeat)) = self.group.poll_heartbeat()
-        {
-            let mut announcement = Box::new(self.discovery.announcement(now).clone());
-            if let Some(table) = self.identity.announce(to, &mut announcement, now) {
-                (heartbeat.table, announcement.is_sick) = (table, heartbeat.is_sick);
-                announcement.branches = self.bootstrap.branches();
-                cx.peers.say(to, &Frame::Heartbeat(heartbeat, announcement));
-            }
-        }
-    }
-
-    /// Takes what has come over a connection from another member.
-    pub(crate) fn take_frames(&mut self, cx: &mut Context<'_>, slot: Slot) {
-        while let Some((heartbeat, announcement)) = cx.peers.poll_heartbeat(cx.env, slot) {
-            let (parties, now) = (
-                (heartbeat.from, heartbeat.to, heartbeat.table),
-                self.now(cx.env),
-            );
-            let is_admitted = self.identity.admit(parties, &announcement, now)
-                || cx.env.is_mutant(Mutation::AdmittedStranger);
-            cx.peers.set_admitted(slot, is_admitted);
-            if let Some(from) = self
-                .membership
-                .index_of(&heartbeat.from)
-                .filter(|_| is_admitted)
-            {
-                self.group.set_quorum(self.identity.quorum());
-                self.group.handle_heartbeat(&heartbeat, now);
-                self.has_news = true;
-                if heartbeat.stream_port.is_some() {
-                    self.take_announcement(cx, from, announcement);
-                } else {
-                    self.bootstrap.note_member_with_scopes(heartbeat.from, now);
-                }
-            }
-        }
+        self.heartbeats.drive(&mut self.links, &mut self.group, now);
+        self.advance_at = self.heartbeats.deadline(&self.group);
     }
 
     fn deadline(&self) -> Option<Instant> {

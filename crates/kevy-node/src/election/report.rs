@@ -3,7 +3,6 @@
 use super::Elector;
 use crate::base::Env;
 use crate::base::NodeEvent;
-use crate::peers::Peers;
 use kevy_elect::group::Event;
 use kevy_elect::{Effect, Report};
 use kevy_proto::domain::RoleName;
@@ -99,7 +98,7 @@ fn log_effect(effect: &Effect) {
 
 impl Elector {
     /// What `INFO replication` tells of the election.
-    pub(crate) fn election_fields(&self, env: &Env, peers: &Peers) -> Vec<(&'static str, String)> {
+    pub(crate) fn election_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
         let (membership, domain, now) = (&self.membership, self.domain(), env.now().monotonic);
         let standing = match domain.role() {
             RoleName::Recovering => "starting",
@@ -127,7 +126,7 @@ impl Elector {
                 .collect(),
             voters.members(),
         );
-        let outdated: Vec<_> = peers.outdated().map(ToString::to_string).collect();
+        let outdated: Vec<_> = self.outdated.iter().map(ToString::to_string).collect();
         let (has_lease, needs_resync) = (domain.may_acknowledge(now), !domain.ballot().is_trusted);
         let mut fields = vec![
             ("election_node_id", membership.own().id.to_string()),

@@ -50,10 +50,7 @@ impl ElectionState {
         is_lost: bool,
     ) {
         match Elector::new(cx.env, cx.replication.history(), position, is_lost) {
-            Ok(elector) => {
-                cx.peers.start(cx.env, &elector.membership);
-                self.elector = Some(Box::new(elector));
-            }
+            Ok(elector) => self.elector = Some(Box::new(elector)),
             Err(fault) => cx.env.fail(fault),
         }
     }

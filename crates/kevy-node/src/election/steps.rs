@@ -46,8 +46,6 @@ pub(super) struct Planned {
     /// The epoch whose primary is heard.
     heard: Option<Epoch>,
     is_fenced: bool,
-    /// A bit for each member that is down.
-    down: u64,
 }
 
 impl Elector {
@@ -130,19 +128,16 @@ impl Elector {
                 .iter()
                 .for_each(|effect| publish(cx.env, effect));
         }
-        for index in self.members().others() {
-            let (id, is_down) = (self.members().id(index), self.members().is_down(index));
-            if is_down != (self.planned.down & (1 << index) != 0) {
-                self.planned.down ^= 1 << index;
-                publish(
-                    cx.env,
-                    &if is_down {
-                        Effect::Down(id)
-                    } else {
-                        Effect::Up(id)
-                    },
-                );
-            }
+        while let Some((index, is_down)) = self.heartbeats.poll_change(&self.group) {
+            let id = self.members().id(index);
+            publish(
+                cx.env,
+                &if is_down {
+                    Effect::Down(id)
+                } else {
+                    Effect::Up(id)
+                },
+            );
         }
         let heard = self.domain().leader(self.members()).map(|_| self.epoch());
         if let Some(epoch) =

@@ -2,7 +2,7 @@
 
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
-use crate::base::{Caller, Env, NodeEvent, Slot};
+use crate::base::{Caller, Env, NodeEvent};
 use crate::durability::Durability;
 use crate::group::own_announcement;
 use kevy_log::DiskOperation;
@@ -12,17 +12,8 @@ use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Numbers of the member's connections have this bit and none above it.
-const MEMBER: u64 = 1 << 61;
-
-/// Whether a connection that was asked for with this number is the member's.
-pub(crate) fn is_of_member(number: u64) -> bool {
-    number >> 61 == 1
-}
 
 #[derive(Debug)]
 pub(crate) struct Control {
@@ -32,9 +23,7 @@ pub(crate) struct Control {
     /// What the member said after that: when it is due again, and whether it may have work.
     deadline: Instant,
     may_have_work: bool,
-    links: BTreeMap<Slot, LinkId>,
-    slots: BTreeMap<LinkId, Slot>,
-    connects: VecDeque<(u64, String)>,
+
     /// How many shards have confirmed the barrier.
     confirmed: u16,
     /// Who waits for the end of the move from here.
@@ -99,9 +88,7 @@ impl Control {
             is_due: true,
             deadline: Instant::default(),
             may_have_work: false,
-            links: BTreeMap::new(),
-            slots: BTreeMap::new(),
-            connects: VecDeque::new(),
+
             confirmed: 0,
             mover: None,
             events: Vec::new(),
@@ -120,7 +107,7 @@ impl Control {
 
     pub(super) fn check(&self, shards: u16) {
         self.member.check();
-        assert!(self.events.is_empty() && self.links.len() == self.slots.len());
+        assert!(self.events.is_empty());
         assert!(self.confirmed < shards);
     }
 
@@ -160,7 +147,7 @@ impl Control {
         self.member.set_sick(cx.env.is_sick());
         self.member.drive(policy(cx), cx.env.clock());
         while let Some(action) = self.member.poll_action() {
-            self.carry_out(cx.env, action);
+            self.carry_out(cx, action);
         }
         self.events
             .extend(self.member.exit(cx.env.clock()).map(Event::Exit));
@@ -169,20 +156,11 @@ impl Control {
         (self.deadline, self.may_have_work) = (self.member.deadline(), self.member.has_work(true));
     }
 
-    fn carry_out(&mut self, env: &mut Env, action: Action) {
+    fn carry_out(&mut self, Context { env, peers, .. }: &mut Context<'_>, action: Action) {
         let mut tell_all = |message| self.events.push(Event::ToAllShards(message));
         match action {
-            Action::Connect(link, address) => self.connects.push_back((MEMBER | link.0, address)),
-            Action::Send(link) => self
-                .slots
-                .get(&link)
-                .into_iter()
-                .for_each(|slot| env.sockets().announce(*slot)),
-            Action::Close(link) => {
-                if let Some(slot) = self.slots.remove(&link) {
-                    self.links.remove(&slot);
-                    env.sockets().close(slot);
-                }
+            Action::Connect(..) | Action::Send(_) | Action::Close(_) => {
+                peers.carry_out(env, action)
             }
             Action::Publish(view) => tell_all(ScopeMessage::View(view)),
             Action::Barrier(number) => tell_all(ScopeMessage::Mark(number)),
@@ -236,56 +214,8 @@ impl Control {
             .poll_disk(env.clock(), log.as_ref().map(|log| log.journal()))
     }
 
-    // ---- connections ---------------------------------------------------------------------------------------------------
-
-    pub(crate) fn is_link(&self, slot: Slot) -> bool {
-        self.links.contains_key(&slot)
-    }
-
-    pub(crate) fn poll_connect(&mut self) -> Option<(u64, String)> {
-        self.connects.pop_front()
-    }
-
-    /// A connection was accepted, or made for this number.
-    pub(crate) fn connected(&mut self, env: &mut Env, slot: Slot, number: Option<u64>) {
-        let link = match number.map(|number| LinkId(number & !MEMBER)) {
-            None => self.member().handle_accepted(env.clock()),
-            Some(link) if self.member().handle_connected(link) => link,
-            Some(_) => return env.sockets().close(slot),
-        };
-        self.links.insert(slot, link);
-        self.slots.insert(link, slot);
-    }
-
-    pub(crate) fn not_connected(&mut self, number: u64, reason: &str) {
-        self.member()
-            .handle_closed(LinkId(number & !MEMBER), reason);
-    }
-
-    pub(crate) fn closed(&mut self, env: &mut Env, slot: Slot) {
-        env.sockets().close(slot);
-        if let Some(link) = self.links.remove(&slot) {
-            self.slots.remove(&link);
-            self.member().handle_closed(link, "the peer closed it");
-        }
-    }
-
-    pub(crate) fn take_bytes(&mut self, env: &Env, slot: Slot, bytes: &[u8]) {
-        if let Some(link) = self.links.get(&slot).copied() {
-            self.member().handle_bytes(link, bytes, env.clock());
-        }
-    }
-
-    pub(crate) fn output(&self, slot: Slot) -> &[u8] {
-        self.links
-            .get(&slot)
-            .map_or(&[], |link| self.member.output(*link))
-    }
-
-    pub(crate) fn sent(&mut self, slot: Slot, count: usize) {
-        if let Some(link) = self.links.get(&slot) {
-            // That may end the connection, or make room for an acknowledgement.
-            self.is_due |= self.member.handle_sent(*link, count);
-        }
+    pub(crate) fn sent(&mut self, link: LinkId, count: usize) {
+        // That may end the connection, or make room for an acknowledgement.
+        self.is_due |= self.member.handle_sent(link, count);
     }
 }

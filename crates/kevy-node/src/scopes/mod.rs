@@ -15,7 +15,7 @@ mod requests;
 mod waiting;
 
 pub use crate::base::ScopesConfig;
-pub(crate) use control::{Control, is_of_member};
+pub(crate) use control::Control;
 pub use forwarding::is_of_forwarding;
 pub(crate) use forwarding::{Forwarding, Link};
 pub use kevy_member::{ScopesError, read_scopes};
@@ -42,6 +42,7 @@ const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting")
 pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
     pub(crate) stores: &'a mut Stores,
+    pub(crate) peers: &'a mut crate::peers::Peers,
     /// Set on shard 0.
     pub(crate) log: Option<&'a mut Log>,
     /// How many replicas outside the cluster count for `min_replicas_to_write`.

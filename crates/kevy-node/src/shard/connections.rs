@@ -4,9 +4,11 @@ use super::{BLOCKED_INPUT_BYTES, Shard};
 use crate::base::{Door, Env, Peer, Slot};
 use crate::clients::{Session, State};
 use crate::durability::is_of_inquiry;
-use crate::peers::{Opening, is_of_election, is_of_keep_alive};
+use crate::peers::{Opening, Peers, is_of_keep_alive, link_of_number};
 use crate::replication::Replication;
-use crate::scopes::{Forwarding, is_of_forwarding, is_of_member};
+use crate::scopes::{Forwarding, is_of_forwarding};
+use kevy_member::LinkId;
+use kevy_member::group::Links;
 use kevy_proto::ids::ShardId;
 
 /// From this size on output does not wait for the other connections of its turn.
@@ -18,10 +20,8 @@ pub(super) enum Owner {
     Clients,
     /// A replica, the primary, or a question to another node.
     Replication,
-    /// Another member of a cluster that elects one primary.
-    Peers,
-    /// Another member of a cluster with scopes.
-    Scopes,
+    /// Another member of the group.
+    Peers(LinkId),
     /// The member to which a client's commands are forwarded.
     Forwarding,
 }
@@ -29,10 +29,8 @@ pub(super) enum Owner {
 impl Owner {
     /// The owner of a connection that the shard has asked for with this number.
     fn of_number(number: u64) -> Self {
-        if is_of_election(number) {
-            Self::Peers
-        } else if is_of_member(number) {
-            Self::Scopes
+        if let Some(link) = link_of_number(number) {
+            Self::Peers(link)
         } else if is_of_forwarding(number) {
             Self::Forwarding
         } else {
@@ -54,15 +52,23 @@ impl Shard {
             .is_some_and(|of| of.is_link(slot))
         {
             Owner::Replication
-        } else if self.peers.is_member_link(slot) {
-            Owner::Peers
-        } else if self.control().is_some_and(|control| control.is_link(slot)) {
-            Owner::Scopes
+        } else if let Some(link) = self.peers.link(slot) {
+            Owner::Peers(link)
         } else if self.forwarding().is_some_and(|of| of.is_link(slot)) {
             Owner::Forwarding
         } else {
             Owner::Clients
         }
+    }
+
+    /// Reports that a connection to a member has begun or ended, once this member takes part in its group.
+    fn with_links(&mut self, call: impl FnOnce(&mut Peers, &mut Env, &mut Links)) -> Option<()> {
+        let links = match &mut self.scopes {
+            Some(scoping) => scoping.control_mut()?.member().links_mut(),
+            None => self.election.as_mut()?.elector_mut()?.links_mut(),
+        };
+        call(&mut self.peers, &mut self.env, links);
+        Some(())
     }
 
     fn with_forwarding(&mut self, call: impl FnOnce(&mut Forwarding, &mut Env)) {
@@ -74,8 +80,7 @@ impl Shard {
     /// The next connection to be made: its number and the address.
     pub fn poll_connect(&mut self) -> Option<(u64, String)> {
         self.peers
-            .poll_member_connect()
-            .or_else(|| self.scopes.as_mut()?.control_mut()?.poll_connect())
+            .poll_connect()
             .or_else(|| self.lifecycle.keep_alive_links.as_mut()?.poll_connect())
             .or_else(|| self.replication.as_mut()?.poll_connect())
             .or_else(|| self.scopes.as_mut()?.forwarding_mut().poll_connect())
@@ -88,9 +93,8 @@ impl Shard {
             // It is asked for again.
             _ if is_of_keep_alive(number) => {}
             _ if is_of_inquiry(number) => self.durability.inquiry_not_connected(number),
-            Owner::Peers => self.peers.member_not_connected(&self.env, number),
-            Owner::Scopes => {
-                self.with_control(|control, _| control.not_connected(number, reason));
+            Owner::Peers(link) => {
+                _ = self.with_links(|_, _, links| links.fail(link, reason.into()))
             }
             Owner::Forwarding => {
                 self.with_forwarding(|links, env| links.not_connected(env, number, reason));
@@ -127,17 +131,13 @@ impl Shard {
             Door::Election | Door::Replication if self.durability.is_about_to_serve() => {
                 return self.lifecycle.early_peers.push((slot, peer));
             }
-            Door::Election if self.scopes.is_some() => {
-                self.with_control(|control, env| control.connected(env, slot, None))
+            Door::Election => {
+                self.with_links(|peers, env, links| peers.connected(env, links, slot, None))
             }
-            Door::Election => return self.peers.member_connected(&mut self.env, slot, None),
-            Door::Upstream(number) if is_of_election(number) => {
-                return self
-                    .peers
-                    .member_connected(&mut self.env, slot, Some(number));
-            }
-            Door::Upstream(number) if is_of_member(number) => {
-                self.with_control(|control, env| control.connected(env, slot, Some(number)))
+            Door::Upstream(number) if link_of_number(number).is_some() => {
+                self.with_links(|peers, env, links| {
+                    peers.connected(env, links, slot, link_of_number(number))
+                })
             }
             Door::Upstream(number) if is_of_forwarding(number) => {
                 return self.with_forwarding(|links, env| links.connected(env, slot, number));
@@ -177,7 +177,7 @@ impl Shard {
                 });
                 self.take_sink_effects();
             }
-            Owner::Peers | Owner::Scopes => self.take_member_bytes(slot, bytes),
+            Owner::Peers(link) => self.take_member_bytes(slot, link, bytes),
             Owner::Forwarding => {
                 self.with_forwarding(|links, env| links.take_bytes(env, slot, bytes));
                 self.handle_local();
@@ -186,7 +186,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn take_member_bytes(&mut self, slot: Slot, bytes: &[u8]) {
+    fn take_member_bytes(&mut self, slot: Slot, link: LinkId, bytes: &[u8]) {
         let links = self.lifecycle.keep_alive_links.as_mut();
         let opening = links.and_then(|links| links.take_opening(&self.env, slot, bytes));
         let bytes = match &opening {
@@ -199,10 +199,11 @@ impl Shard {
             }
         };
         if self.scopes.is_some() {
-            self.with_control(|control, env| control.take_bytes(env, slot, bytes));
+            self.with_control(|control, env| {
+                control.member().handle_bytes(link, bytes, env.clock())
+            });
         } else {
-            self.peers.member_bytes(slot, bytes);
-            self.with_elector(|elector, cx| elector.take_frames(cx, slot));
+            self.with_elector(|elector, cx| elector.take_bytes(cx, link, bytes));
         }
     }
 
@@ -236,10 +237,12 @@ impl Shard {
                 });
                 return;
             }
-            Owner::Peers => return self.peers.member_sent(slot, count),
             Owner::Forwarding => return self.with_forwarding(|links, _| links.sent(slot, count)),
-            Owner::Scopes => {
-                self.with_control(|control, _| control.sent(slot, count));
+            Owner::Peers(link) => {
+                self.with_control(|control, _| control.sent(link, count));
+                if let Some(elector) = self.election.as_mut().and_then(|of| of.elector_mut()) {
+                    elector.sent(link, count);
+                }
                 return;
             }
         }
@@ -293,10 +296,9 @@ impl Shard {
             Owner::Replication => {
                 self.with_replication(|replication, cx| replication.link_closed(cx.env, slot));
             }
-            Owner::Peers => self.peers.member_closed(&mut self.env, slot),
             Owner::Forwarding => self.with_forwarding(|links, env| links.closed(env, slot)),
-            Owner::Scopes => {
-                self.with_control(|control, env| control.closed(env, slot));
+            Owner::Peers(_) => {
+                self.with_links(|peers, env, links| peers.closed(env, links, slot));
             }
         }
         true
@@ -310,8 +312,7 @@ impl Shard {
                 Owner::Replication => {
                     self.with_replication(|replication, cx| replication.link_is_due(cx.env, slot))
                 }
-                Owner::Peers => Some(self.peers.member_is_due(slot)),
-                Owner::Scopes | Owner::Forwarding => Some(true),
+                Owner::Peers(_) | Owner::Forwarding => Some(true),
             };
             if is_due == Some(true) {
                 return Some(slot);
@@ -376,8 +377,12 @@ impl Shard {
                 .replication
                 .as_ref()
                 .map(|replication| replication.link_output(slot)),
-            Owner::Peers => Some(self.peers.member_output(slot)),
-            Owner::Scopes => self.control().map(|control| control.output(slot)),
+            Owner::Peers(link) => {
+                let links = self.control().map(|control| control.state().links());
+                links
+                    .or_else(|| Some(self.elector()?.links()))
+                    .map(|links| links.output(link))
+            }
             Owner::Forwarding => self.forwarding().map(|links| links.output(slot)),
         };
         output.unwrap_or_default()
@@ -418,7 +423,7 @@ impl Shard {
                 return (self.replication.as_deref_mut())
                     .is_some_and(|of| of.link_wants_bytes(slot, is_congested));
             }
-            Owner::Peers | Owner::Scopes | Owner::Forwarding => return true,
+            Owner::Peers(_) | Owner::Forwarding => return true,
         }
         if self.is_congested() {
             self.env.sockets().read_again(slot);

@@ -182,9 +182,9 @@ impl Shard {
                 return;
             }
         }
-        let succession = self.elector().map_or(Succession::Impossible, |elector| {
-            elector.succession(&self.peers)
-        });
+        let succession = self
+            .elector()
+            .map_or(Succession::Impossible, |elector| elector.succession());
         match succession {
             Succession::Possible
                 if is_behind && self.env.now().monotonic < began + STRAGGLER_WAIT => {}

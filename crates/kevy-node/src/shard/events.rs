@@ -128,6 +128,7 @@ impl Shard {
         let mut log = self.durability.own_log();
         let mut cx = scopes::Context {
             outside_replicas,
+            peers: &mut self.peers,
             env: &mut self.env,
             stores: &mut self.stores,
             log: log.as_deref_mut(),

@@ -174,7 +174,6 @@ impl Shard {
             (self.durability.awaits_replicas())
                 .then(|| self.durability.log()?.replicated_deadline(&self.env))
                 .flatten(),
-            self.peers.deadline(),
             self.election.as_deref().and_then(ElectionState::deadline),
             self.control().map(|control| control.deadline(&self.env)),
             (self.has_work_for_member()
@@ -346,8 +345,7 @@ impl Shard {
             return self.refuse_caller(caller, NOT_PRIMARY);
         }
         let target = if self.env.elects() {
-            self.elector()
-                .and_then(|elector| elector.best_member(&self.peers))
+            self.elector().and_then(|elector| elector.best_member())
         } else {
             self.replication
                 .as_ref()

@@ -2,28 +2,21 @@
 
 use super::Member;
 use crate::LinkId;
-use crate::group::links::Role;
+use crate::group::links::{Links, Role};
 use kevy_proto::domain::{Frame, Heartbeat, Subscription};
 use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
 
 impl Member {
-    /// A connection has come to the election port.
-    pub fn handle_accepted(&mut self, now: Instant) -> LinkId {
-        self.cx.links.accept(now)
+    /// The connections.
+    pub fn links(&self) -> &Links {
+        &self.cx.links
     }
 
-    /// A connection that was asked for is there. False if it is not wanted any more.
-    pub fn handle_connected(&mut self, link: LinkId) -> bool {
-        self.cx.group.notify_all();
+    /// The same, to report one that has begun or ended.
+    pub fn links_mut(&mut self) -> &mut Links {
         self.cx.has_news = true;
-        self.cx.links.handle_connected(link)
-    }
-
-    /// A connection has ended, or could not be made. The member will ask to close it.
-    pub fn handle_closed(&mut self, link: LinkId, reason: &str) {
-        self.cx.has_news = true;
-        self.cx.links.fail(link, reason.to_owned());
+        &mut self.cx.links
     }
 
     /// Bytes have come.
@@ -54,9 +47,8 @@ impl Member {
         let Some(from) = cx.peers().index_of(&heartbeat.from).filter(|_| is_admitted) else {
             return;
         };
-        if cx.links.set_role(link, Role::From(from)) {
-            self.heartbeats.note_connected(from, cx.now);
-        }
+        self.heartbeats
+            .note_heard(&mut cx.links, link, from, cx.now);
         if heartbeat.stream_port.is_some() && cx.peers().stream_port(from).is_none() {
             tracing::warn!(
                 "Waiting for member {}, which has no [cluster] scopes. Give all members the same scopes",
@@ -92,12 +84,7 @@ impl Member {
         scope.subscribe(cx, member, link, request)
     }
 
-    /// What is to be sent over a connection.
-    pub fn output(&self, link: LinkId) -> &[u8] {
-        self.cx.links.output(link)
-    }
-
-    /// `count` bytes of that were sent. Returns whether the member has to be driven because of that.
+    /// `count` bytes of a connection's output were sent. Returns whether the member has to be driven because of that.
     pub fn handle_sent(&mut self, link: LinkId, count: usize) -> bool {
         let was_draining = self.cx.links.is_draining(link);
         self.cx.links.handle_sent(link, count);

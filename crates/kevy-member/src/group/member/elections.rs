@@ -7,7 +7,6 @@ use crate::group::scope::Scope;
 use kevy_elect::group::{Domain, Duty, Event};
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
-use kevy_proto::time::Instant;
 use kevy_scope::{Effect, Posture, Report, ScopeIndex, View};
 
 /// The number by which users know a term. They count from 0.
@@ -25,6 +24,8 @@ impl Member {
 
     pub(super) fn report_copies(&mut self) {
         for scope in &mut self.scopes {
+            let domain = self.cx.domain(scope.index);
+            scope.has_had_winner |= domain.leads() || domain.leader(self.cx.peers()).is_some();
             self.cx
                 .group
                 .domain_mut(scope.index.index())
@@ -72,16 +73,26 @@ impl Member {
         self.report_copies();
         self.save();
         self.publish_view();
-        self.heartbeats.drive(&mut self.cx);
         self.decide_yielding();
-        if !self.is_yielding {
-            let own = self.discovery.announcement(self.cx.now);
-            self.heartbeats.send(&mut self.cx, own);
+        let cx = &mut self.cx;
+        while let Some((member, is_down)) = self.heartbeats.poll_change(&cx.group) {
+            if is_down {
+                tracing::warn!("Member {} is down", cx.peers().id(member));
+            } else {
+                tracing::info!("Member {} is up", cx.peers().id(member));
+            }
         }
-        self.elections_at = self
-            .heartbeats
-            .deadlines(&self.cx)
-            .fold(self.cx.group.deadline(), Instant::min);
+        self.heartbeats.drive(&mut cx.links, &mut cx.group, cx.now);
+        if !self.is_yielding {
+            let own = self.discovery.announcement(cx.now);
+            self.heartbeats.send(
+                &mut cx.links,
+                (&mut cx.group, &mut cx.identity),
+                || own.clone(),
+                cx.now,
+            );
+        }
+        self.elections_at = self.heartbeats.deadline(&cx.group);
     }
 
     pub(super) fn publish_view(&mut self) {

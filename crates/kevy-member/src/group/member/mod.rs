@@ -20,6 +20,7 @@ use kevy_proto::election::{Discovery, NodeId};
 use kevy_proto::time::{Instant, Now};
 use kevy_scope::{MoveReport, ScopeIndex, View};
 use start::Survey;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How often a turn goes round while its parts have news for each other. The rest waits for the next turn.
@@ -112,7 +113,7 @@ impl Member {
             self.drive_scopes();
         }
         let cx = &mut self.cx;
-        cx.links.drive(&cx.timing(), now);
+        cx.links.drive(cx.timing().down_after, now);
         // These go out behind the views of this turn.
         cx.actions
             .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
@@ -222,19 +223,39 @@ impl Member {
                 }
             }
         }
-        let changes = |scope: ScopeIndex| {
-            self.scopes[scope.index()]
-                .term
-                .as_ref()
-                .map(|term| term.changes)
-        };
-        host.set_foreign_keys(&cx.router.foreign_keys(|scope| {
-            matches!(
-                changes(scope),
-                Some(Changes::Allowed | Changes::Quiescing(_))
-            )
-        }));
+        let is_own = |scope: ScopeIndex| self.scopes[scope.index()].changing_term().is_some();
+        host.set_foreign_keys(&cx.router.foreign_keys(is_own));
+        self.exempt_taken_keys(host);
         host.commit();
+    }
+
+    /// Keeps a take-over from evicting. The keys of each former writer have fitted into `maxmemory`, and all were in memory here
+    /// already. So only the largest of these shares counts, beside whatever is added from now on.
+    fn exempt_taken_keys(&self, host: &mut dyn Host) {
+        let mut shares = BTreeMap::new();
+        for (scope, term) in self
+            .scopes
+            .iter()
+            .filter_map(|scope| Some((scope.index, scope.changing_term()?)))
+        {
+            let by_store = shares
+                .entry(term.taken_from)
+                .or_insert_with(|| vec![0; host.count()]);
+            for (store, bytes) in by_store.iter_mut().enumerate() {
+                *bytes += host
+                    .get(store)
+                    .0
+                    .bytes_under(self.cx.stem(scope).as_bytes());
+            }
+        }
+        let mut shares: Vec<_> = shares.into_values().collect();
+        shares.sort_by_cached_key(|by_store| by_store.iter().sum::<usize>());
+        shares.pop();
+        for store in 0..host.count() {
+            host.get(store)
+                .0
+                .set_exempt_bytes(shares.iter().map(|by_store| by_store[store]).sum());
+        }
     }
 
     /// Checks the invariants.

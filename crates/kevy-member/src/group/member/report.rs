@@ -125,8 +125,26 @@ impl Member {
                     Some(_) => false,
                 };
                 // Without a writer there is nothing to catch up with, and a restart of another member may be what is needed.
-                !scope.follower.is_loading() && (has_caught_up || writer(cx, scope.index).is_none())
+                let is_settled = if writer(cx, scope.index).is_some() {
+                    has_caught_up
+                } else {
+                    !self.awaits_first_election(scope)
+                };
+                !scope.follower.is_loading() && is_settled
             })
+    }
+
+    /// Whether a scope is about to get its first writer since this member's start.
+    fn awaits_first_election(&self, scope: &Scope) -> bool {
+        let (cx, domain, peers) = (&self.cx, self.cx.domain(scope.index), self.cx.peers());
+        let has_candidate = domain.local().wishes.priority.is_some()
+            || peers
+                .others()
+                .any(|index| cx.is_candidate(scope.index, index));
+        !scope.has_had_winner
+            && peers.has_just_started()
+            && has_candidate
+            && domain.obstacle(peers).is_none()
     }
 
     /// `SCOPE LIST`: for each configured scope its prefix, and what there is to know of it.

@@ -97,7 +97,7 @@ impl Member {
         );
         Self {
             scopes: table.iter().map(|(index, _)| Scope::new(index)).collect(),
-            heartbeats: Heartbeats::new(members),
+            heartbeats: Heartbeats::new(router.membership()),
             discovery: Discovery::new(Announcement::default(), members),
             keep_alives: None,
             files: Files::new(),

@@ -227,9 +227,8 @@ impl Shard {
             );
         };
         let elector = self.election.as_deref().and_then(ElectionState::elector);
-        let mut fields = elector.map_or_else(Vec::new, |elector| {
-            elector.election_fields(&self.env, &self.peers)
-        });
+        let mut fields =
+            elector.map_or_else(Vec::new, |elector| elector.election_fields(&self.env));
         if let Some(scoping) = &self.scopes {
             fields.extend(scoping.scope_fields(&self.env));
             let bytes = self.footprint_bytes(self.stores.standby_bytes());
