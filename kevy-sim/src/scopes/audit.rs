@@ -118,7 +118,7 @@ fn reads(play: &Play, prefix: &str) -> Vec<Request> {
         .chain(
             DATABASES
                 .iter()
-                .flat_map(|of| in_database(of, request(["GET", &format!("{prefix}odd")]))),
+                .flat_map(|of| in_database(play, of, request(["GET", &format!("{prefix}odd")]))),
         )
         .collect()
 }

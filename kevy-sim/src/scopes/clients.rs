@@ -272,19 +272,19 @@ impl Worker {
             0 => vec![request(["MSET", &one, "1", &two, "2"])],
             1 => vec![request(["BLPOP", &format!("{prefix}queue"), "0.5"])],
             2 => vec![request(["DEL", &one, &two])],
-            3 | 4 => in_database(first, request(["SET", &one, &value])),
-            5 => in_database(second, request(["FLUSHDB"])),
+            3 | 4 => in_database(&play, first, request(["SET", &one, &value])),
+            5 => in_database(&play, second, request(["FLUSHDB"])),
             _ => vec![request(["SWAPDB", first, second])],
         };
         self.ask_writer(scope, odd).await;
     }
 }
 
-pub(super) fn in_database(database: &str, command: Request) -> Vec<Request> {
+pub(super) fn in_database(play: &Play, database: &str, command: Request) -> Vec<Request> {
     vec![
         request(["SELECT", database]),
         command,
-        request(["SELECT", "0"]),
+        request(["SELECT", &play.context().options.database().to_string()]),
     ]
 }
 
