@@ -223,3 +223,27 @@ fn a_take_over_evicts_nothing_and_maxmemory_limits_what_is_added() {
     let keys = members.connect(B).run("DBSIZE");
     assert!(matches!(keys, Reply::Integer(123..170)), "{keys:?}");
 }
+
+#[test]
+fn a_member_that_passes_a_new_prefix_on_evicts_nothing() {
+    let mut members = start("bill:=a|b, auth:=b|a", "");
+    for (index, prefix) in [(A, "bill:eu:"), (B, "auth:")] {
+        for key in 0..60 {
+            members.write(index, &format!("SET {prefix}{key} {}", "x".repeat(20_000)));
+        }
+    }
+    stop(&mut members, A);
+    members.write(B, "SET bill:k new");
+    members.start_again(A);
+    members.await_copy(A, "bill:", "standby");
+    stop_all(&mut members);
+    members.set_scopes("bill:=a|b, bill:eu:=a|b, auth:=b|a", "");
+    members.start_again(B);
+    members.write(B, "CONFIG SET maxmemory 2mb maxmemory-policy allkeys-lru");
+    members.start_again(C);
+    members.write(B, "SET auth:0 new");
+    members.write(B, "SET bill:eu:k new");
+    members.start_again(A);
+    members.write(A, "SET bill:eu:k newer");
+    members.await_reply(A, "DBSIZE", |keys| *keys == Reply::Integer(122));
+}

@@ -119,6 +119,7 @@ fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
         await_writer(members, "auth:", 1);
         await_writer(members, "bill:", 0);
     });
+    let images = [0, 1, 2].map(|index| members.take_image(index));
     audited(&mut members, |members| {
         members.set_cluster("");
         roll(members);
@@ -129,6 +130,13 @@ fn a_group_gets_its_first_scopes_and_loses_its_last_ones_by_rolling_restarts() {
     assert!((0..3).all(|index| files(&members, index, "scopes.meta").is_empty()));
     let old = members.primary();
     audited(&mut members, |members| members.kill(old));
+    // An image from the time with scopes catches up too.
+    members.restore_image(old, images.into_iter().nth(old).expect("its image"));
+    members.start_again(old);
+    poll(|| files(&members, old, "scopes.meta").is_empty().then_some(()))
+        .expect("it leaves the scopes");
+    members.await_following(old);
+    members.await_same();
 }
 
 #[test]

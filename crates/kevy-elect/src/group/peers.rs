@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
-use kevy_proto::domain::Heartbeat;
+use kevy_proto::domain::{Heartbeat, RoleName};
 use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Contact, Heartbeats, Liveness, Quorum};
 use kevy_proto::rounds::Rounds;
@@ -31,6 +31,8 @@ struct Peer {
     /// Its last round, which is echoed to it.
     round: Option<u64>,
     stream_port: Option<u16>,
+    /// The term in which it is the primary of a group without scopes.
+    primary_term: Option<u64>,
     is_sick: bool,
     is_heartbeat_due: bool,
 }
@@ -65,6 +67,7 @@ impl Peers {
             liveness: Liveness::new(now),
             round: None,
             stream_port: None,
+            primary_term: None,
             is_sick: false,
             is_heartbeat_due: false,
         };
@@ -154,6 +157,14 @@ impl Peers {
         self.all[index].stream_port
     }
 
+    /// The latest term in which a member without scopes is up and is the primary.
+    pub fn primary_term(&self) -> Option<u64> {
+        self.others()
+            .filter(|index| !self.is_down(*index))
+            .filter_map(|index| self.all[index].primary_term)
+            .max()
+    }
+
     pub(super) fn own_id(&self) -> NodeId {
         self.id(self.own())
     }
@@ -184,6 +195,10 @@ impl Peers {
         peer.is_heartbeat_due |=
             peer.round.replace(heartbeat.round).is_none() || heartbeat.echo.is_none();
         (peer.stream_port, peer.is_sick) = (heartbeat.stream_port, heartbeat.is_sick);
+        let status = heartbeat.stream_port.and(heartbeat.domains.first());
+        peer.primary_term = status
+            .filter(|of| of.role == RoleName::Writer)
+            .map(|of| of.ballot.term);
         self.heartbeats.acknowledge(from, heartbeat.echo?)
     }
 

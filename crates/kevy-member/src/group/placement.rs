@@ -215,14 +215,12 @@ pub(super) fn placement(cx: &Context, scope: ScopeIndex) -> Placement {
     }
 }
 
-/// The member in whose place this one opens a term, if any.
-pub(super) fn taken_from(cx: &Context, scope: ScopeIndex) -> Option<NodeId> {
-    if cx.is_unscoped(scope) {
-        return Some(cx.domain(scope).in_sync()?.writer).filter(|last| *last != cx.own());
-    }
-    placement(cx, scope)
-        .is_takeover
-        .then(|| cx.row(scope).writer)
+/// The member whose `maxmemory` has to hold a scope that this member opens. That is the configured writer if this member stands in for it,
+/// or only passes the scope on. The keys under no scope have no such member, because every server keeps them.
+pub(super) fn share_of(cx: &Context, scope: ScopeIndex) -> Option<NodeId> {
+    let (placement, configured) = (placement(cx, scope), cx.row(scope).writer);
+    let is_temporary = placement.is_takeover || placement.configured != Some(configured);
+    (!cx.is_unscoped(scope)).then(|| if is_temporary { configured } else { cx.own() })
 }
 
 /// The members that can be in the in-sync set from the start of a term, because they have every acknowledged write.

@@ -38,8 +38,8 @@ pub(super) struct Scope {
 pub(super) struct Term {
     pub(super) source: Source,
     pub(super) changes: Changes,
-    /// The member in whose place this one writes, whose `maxmemory` has limited the keys so far.
-    pub(super) taken_from: Option<NodeId>,
+    /// The member whose `maxmemory` has to hold the keys.
+    pub(super) share: Option<NodeId>,
     /// The first record is durable behind this flush.
     flush: u64,
     /// Once the term is lost: behind this barrier no thread has its lease.
@@ -350,7 +350,7 @@ impl Scope {
         self.term = Some(Term {
             source: Source::new(cx, scope, start),
             changes: Changes::Stopped,
-            taken_from: placement::taken_from(cx, scope),
+            share: placement::share_of(cx, scope),
             flush: cx.flushes.request(Durability::Forced),
             closing: None,
             in_transit: self

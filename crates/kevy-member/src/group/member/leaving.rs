@@ -23,6 +23,10 @@ impl Member {
             return (has_begun && domain.unsaved().is_none() && !domain.leads())
                 .then_some(Exit::Unchanged);
         }
+        // The group has elected without this member, which may have been restored from a time with scopes.
+        if peers.primary_term() > Some(domain.term()) {
+            return Some(Exit::Replica);
+        }
         let set = domain.ballot().in_sync.only()?.as_ref()?;
         let own = cx.copy(scope).position();
         let counts = |index: &usize| peers.quorum().is_voter(*index) || !peers.is_down(*index);

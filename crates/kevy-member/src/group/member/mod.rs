@@ -239,7 +239,7 @@ impl Member {
             .filter_map(|scope| Some((scope.index, scope.changing_term()?)))
         {
             let by_store = shares
-                .entry(term.taken_from)
+                .entry(term.share)
                 .or_insert_with(|| vec![0; host.count()]);
             for (store, bytes) in by_store.iter_mut().enumerate() {
                 *bytes += host
