@@ -143,6 +143,17 @@ impl Target {
         }
     }
 
+    /// A server whose command line is `words` and then `more`.
+    pub(crate) fn command(name: &str, words: &[String], more: &[&str]) -> Self {
+        let more = more.iter().map(|word| (*word).to_owned());
+        Self {
+            name: name.to_owned(),
+            launch: Launch::Command(words.iter().cloned().chain(more).collect()),
+            fsync: None,
+            role: None,
+        }
+    }
+
     /// Consecutive ports it binds for clients.
     fn client_port_count(&self) -> u16 {
         self.kevy()

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::error::{Doing, Error};
 use crate::gate::Floor;
-use crate::launch::{self, Launch, Target};
+use crate::launch::{self, Target};
 use crate::options::Options;
 use crate::run::{Progress, rotation};
 use crate::stats::{median, paired_ratio};
@@ -73,20 +73,11 @@ pub(crate) fn measure(
     selected: &NewcomerOptions,
 ) -> Result<Vec<Row>, Error> {
     let (kevy, peer) = options.kevy_and_peer(baseline, "--newcomer")?;
-    let target = |name: &str, words: &[String], more: &[&str]| {
-        let more = more.iter().map(|word| (*word).to_owned());
-        Target {
-            name: name.to_owned(),
-            launch: Launch::Command(words.iter().cloned().chain(more).collect()),
-            fsync: None,
-            role: None,
-        }
-    };
     let kevy = [kevy.path.display().to_string()];
     let targets = [
-        target("kevy", &kevy, &["--port", "{port}"]),
-        target(baseline, &peer, &["--appendonly", "yes"]),
-        target("one-shard", &kevy, &["--port", "{port}", "--threads", "1"]),
+        Target::command("kevy", &kevy, &["--port", "{port}"]),
+        Target::command(baseline, &peer, &["--appendonly", "yes"]),
+        Target::command("one-shard", &kevy, &["--port", "{port}", "--threads", "1"]),
     ];
     let (last_core, is_over) = (cores::usable()?.pop(), AtomicBool::new(false));
     std::thread::scope(|scope| {

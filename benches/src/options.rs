@@ -20,6 +20,7 @@ use crate::measure::{CountAt, Generator, Setup};
 use crate::memory::{MemoryOptions, Shape};
 use crate::newcomer::NewcomerOptions;
 use crate::persistence::PersistenceOptions;
+use crate::persistence::lifecycle::LifecycleOptions;
 use crate::plan::Accept;
 use crate::replication::ReplicationOptions;
 use crate::scaling::ScalingOptions;
@@ -226,6 +227,8 @@ pub(crate) struct CommandLine {
     pub(crate) deployed: DeployedOptions,
     #[command(flatten)]
     pub(crate) newcomer: NewcomerOptions,
+    #[command(flatten)]
+    pub(crate) lifecycle: LifecycleOptions,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

@@ -17,6 +17,7 @@ use crate::measure::{Sample, Setup, measure};
 use crate::memory::{MemoryOptions, churn, matrix};
 use crate::newcomer::{self, NewcomerOptions};
 use crate::options::{CommandLine, Options};
+use crate::persistence::lifecycle::{self, LifecycleOptions};
 use crate::plan::{Plan, PlannedCell};
 use crate::report::{CellResult, Report};
 use crate::scaling::{self, ScalingOptions};
@@ -65,6 +66,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.newcomer.is_on {
         return run_newcomer(&line.options, &line.newcomer);
+    }
+    if line.lifecycle.is_on {
+        return run_lifecycle(&line.options, &line.lifecycle);
     }
     if line.workloads {
         line.options.select_workloads();
@@ -385,6 +389,14 @@ fn run_newcomer(options: &Options, selected: &NewcomerOptions) -> Result<Vec<Str
     println!("{}", newcomer::table(&rows));
     write_json(options.json.as_deref(), &rows)?;
     Ok(newcomer::findings(&rows, &options.floor, selected))
+}
+
+fn run_lifecycle(options: &Options, selected: &LifecycleOptions) -> Result<Vec<String>, Error> {
+    let (plan, _) = prepare(options)?;
+    let rows = lifecycle::measure(options, &plan.baseline, selected)?;
+    println!("{}", lifecycle::table(&rows));
+    write_json(options.json.as_deref(), &rows)?;
+    Ok(lifecycle::findings(&rows, selected))
 }
 
 fn write_json(path: Option<&Path>, results: &impl Serialize) -> Result<(), Error> {

@@ -4,6 +4,7 @@
 //! loads the log ([`loading`]); and how long a GET takes while a snapshot is written ([`saving`]). All in
 //! rounds that interleave the servers, ratios paired by round.
 
+pub(crate) mod lifecycle;
 pub mod loading;
 mod paced;
 pub mod saving;
