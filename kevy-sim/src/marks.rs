@@ -240,6 +240,8 @@ pub enum Operation {
     OverlappingStops,
     /// A member crashed during a full sync.
     CrashInFullSync,
+    /// An earlier state was rebuilt from the history.
+    RestoreToTime,
 }
 
 impl Operation {

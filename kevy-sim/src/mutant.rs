@@ -64,6 +64,8 @@ pub enum Mutant {
     SplitUnit,
     /// Under `always` a reply does not wait until its frame is durable.
     ReplyBeforeSync,
+    /// The time of a frame is rounded down to a second.
+    EarlyFrameTime,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -95,6 +97,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::EvictsAnyKey => Mutation::EvictsAnyKey,
         Mutant::UnloggedEviction => Mutation::UnloggedEviction,
         Mutant::SkippedInvalidation => Mutation::SkippedInvalidation,
+        Mutant::EarlyFrameTime => Mutation::EarlyFrameTime,
         Mutant::StaleLibrary => Mutation::StaleLibrary,
         Mutant::UnevenCut => Mutation::UnevenCut,
         Mutant::MissedWakeUp => Mutation::MissedWakeUp,

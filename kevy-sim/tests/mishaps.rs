@@ -2,7 +2,8 @@
 
 use crate::{mutants, seeds};
 use kevy_sim::mishaps::{OPERATIONS, is_chosen};
-use kevy_sim::simulation::Run;
+use kevy_sim::mutant::{Mutant, with_mutant};
+use kevy_sim::simulation::{Run, simulate};
 use kevy_sim::swarm::Options;
 use kevy_sim::{cluster, scopes};
 
@@ -62,4 +63,15 @@ fn a_scope_that_loses_its_best_copy_is_found() {
         ..Run::default()
     };
     mutants::catch(with_scopes, SEEDS, &names.map(|name| (name, run(name))));
+}
+
+#[test]
+fn a_restore_that_has_later_writes_is_found() {
+    let run = |number| {
+        with_mutant(Some(Mutant::EarlyFrameTime), || {
+            simulate(without_scopes(number), &Run::default())
+        })
+    };
+    let mut violations = (0..SEEDS).filter_map(|number| run(number).violation);
+    assert!(violations.any(|of| of.check == "restores_the_past"));
 }

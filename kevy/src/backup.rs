@@ -4,6 +4,7 @@ mod scopes;
 
 use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::export::{Target, write_new_file};
+use crate::history;
 use crate::transfer::{STANDARD_STREAM, TransferError, say};
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -30,8 +31,14 @@ type Stream = BufReader<Box<dyn Connection>>;
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Backup {
     /// The RDB file to make; it must not exist. A name that ends in .gz is compressed, and - is standard output
-    #[arg(long, value_name = "FILE")]
-    rdb: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "follow")]
+    rdb: Option<PathBuf>,
+    /// In place of one file, keep the history of the server or its group in this directory, for `kevy restore`. Runs until it is stopped
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["rdb", "target", "allow_stale"])]
+    follow: Option<PathBuf>,
+    /// How far back that history reaches
+    #[arg(long, value_name = "DURATION", default_value = "7d", conflicts_with = "rdb", value_parser = history::parse_duration)]
+    keep: u64,
     #[command(flatten)]
     server: Endpoint,
     /// Who is to load the file. It matters only if fields of hashes expire, which each writes in its own way
@@ -45,15 +52,19 @@ pub(crate) struct Backup {
 impl Backup {
     /// Takes the backup; exit code 1 if it fails.
     pub(crate) fn run(&self) -> ExitCode {
-        let is_to_stdout = self.rdb == Path::new(STANDARD_STREAM);
+        if let Some(directory) = &self.follow {
+            let Err(error) = history::follow(directory, &self.server, self.keep);
+            return history::fail(&*error);
+        }
+        let is_to_stdout = self.rdb() == Path::new(STANDARD_STREAM);
         let result = if is_to_stdout {
             self.receive(&mut io::stdout().lock())
-        } else if self.rdb.symlink_metadata().is_ok() {
-            Err(TransferError::Exists(self.rdb.clone()))
+        } else if self.rdb().symlink_metadata().is_ok() {
+            Err(TransferError::Exists(self.rdb().into()))
         } else {
-            write_new_file(&self.rdb, |file| self.receive(file))
+            write_new_file(self.rdb(), |file| self.receive(file))
         };
-        match result.map(|bytes| format!("backed up {bytes} bytes to {}", self.rdb.display())) {
+        match result.map(|bytes| format!("backed up {bytes} bytes to {}", self.rdb().display())) {
             Ok(words) if is_to_stdout => {
                 eprintln!("{words}");
                 ExitCode::SUCCESS
@@ -64,6 +75,12 @@ impl Backup {
                 ExitCode::FAILURE
             }
         }
+    }
+
+    fn rdb(&self) -> &Path {
+        self.rdb
+            .as_deref()
+            .expect("the command line has --rdb or --follow")
     }
 
     /// As [`ask_for_file`]. Stale data is asked for only after a refusal, so that there is a warning, and older servers work.
@@ -98,7 +115,7 @@ impl Backup {
             server.consume(length);
             let free = held.len().saturating_sub(MARK_BYTES);
             out.write_all(&held[..free])
-                .map_err(TransferError::writing(&self.rdb))?;
+                .map_err(TransferError::writing(self.rdb()))?;
             held.drain(..free);
             bytes += free as u64;
         }
@@ -106,7 +123,7 @@ impl Backup {
             let words = "the connection ended before the file did; the server's log says why";
             return Err(fault(io::Error::other(words)));
         }
-        out.flush().map_err(TransferError::writing(&self.rdb))?;
+        out.flush().map_err(TransferError::writing(self.rdb()))?;
         Ok(bytes)
     }
 }

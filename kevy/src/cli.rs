@@ -9,6 +9,7 @@ use crate::backup::Backup;
 use crate::check::Check;
 use crate::compare::Compare;
 use crate::export::Export;
+use crate::history::{Log, Restore};
 use crate::import::Import;
 use crate::reset::Reset;
 use crate::top::{Status, Top};
@@ -32,6 +33,10 @@ pub(crate) enum Task {
     Export(Export),
     /// Make an RDB file of a running server.
     Backup(Backup),
+    /// Rebuild an earlier state.
+    Restore(Restore),
+    /// Print the history.
+    Log(Log),
     /// Compare two running servers.
     Compare(Compare),
     /// Look through a data directory.
@@ -73,11 +78,15 @@ enum Subtask {
     Import(Import),
     /// Make a Redis RDB file of a data directory
     Export(Export),
-    /// Make a Redis RDB file of a running server, as it is at one moment
+    /// Make a Redis RDB file of a running server, as it is at one moment, or follow its history
     Backup(Backup),
+    /// Rebuild the keys as they were at an earlier time, beside the running server
+    Restore(Restore),
+    /// Print the changes in a data directory or a backup, with their times and positions
+    Log(Log),
     /// Compare the keys and functions of two running servers: exit code 0 if they are equal, 1 if not, 3 if one fails, 4 if keys kept changing
     Compare(Compare),
-    /// Look through the data directory of a stopped server: exit code 0 if it is whole, 1 if not
+    /// Look through the data directory of a stopped server, or a backup: exit code 0 if it is whole, 1 if not
     Check(Check),
     /// Set the data of a stopped member aside, so that it joins its peers as a new one
     Reset(Reset),
@@ -122,6 +131,8 @@ pub(crate) fn task() -> Task {
     let checked = match line.command {
         Some(Subtask::CheckConfig { path }) => Some(path),
         Some(_) if !is_plain => return Task::Leave(misplaced_flags()),
+        Some(Subtask::Restore(restore)) => return Task::Restore(restore),
+        Some(Subtask::Log(log)) => return Task::Log(log),
         Some(Subtask::Top(top)) => return Task::Top(top),
         Some(Subtask::Completions { shell }) => return Task::Leave(manual::completions(shell)),
         Some(Subtask::Man { dir }) => return Task::Leave(manual::pages(&dir)),

@@ -46,10 +46,10 @@ pub(crate) enum Target {
 
 /// What goes into a file.
 #[derive(Default)]
-struct Contents {
-    keyspaces: Vec<Keyspace>,
-    libraries: LibrarySet,
-    target: Target,
+pub(crate) struct Contents {
+    pub(crate) keyspaces: Vec<Keyspace>,
+    pub(crate) libraries: LibrarySet,
+    pub(crate) target: Target,
 }
 
 impl Export {
@@ -134,6 +134,13 @@ impl Export {
         for entry in self.dir.read_dir().map_err(&fault)? {
             let entry = entry.map_err(&fault)?;
             let is_log = entry.path().extension().is_some_and(|end| end == "log");
+            if entry
+                .file_name()
+                .to_str()
+                .is_some_and(kevy_log::history::is_kept)
+            {
+                continue;
+            }
             let length = entry.metadata().map_err(&fault)?.len();
             bytes += if is_log { 2 * length } else { length };
         }
@@ -143,7 +150,7 @@ impl Export {
 
 /// What an export did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Written {
+pub(crate) struct Written {
     keys: u64,
     libraries: usize,
     version: FileVersion,
@@ -201,7 +208,7 @@ fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
     kevy_log::fs::sync_directory(parent).map_err(fault)
 }
 
-fn write_keys(
+pub(crate) fn write_keys(
     contents: &Contents,
     file: &mut impl Write,
     path: &Path,

@@ -9,6 +9,7 @@ mod compare;
 mod endpoint;
 mod export;
 mod glommio_host;
+mod history;
 mod import;
 mod info;
 mod memory;
@@ -33,6 +34,8 @@ fn main() -> ExitCode {
         Task::Export(export) => export.run(),
         Task::Backup(backup) => backup.run(),
         Task::Compare(compare) => compare.run(),
+        Task::Restore(restore) => restore.run(),
+        Task::Log(log) => log.run(),
         Task::Top(top) => top.run(),
         Task::Check(check) => check.run(),
         Task::Reset(reset) => reset.run(),

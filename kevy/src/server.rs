@@ -9,6 +9,7 @@ use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::DOORBELL;
 use crate::glommio_host::probe;
 use crate::glommio_host::runtime::{Running, Runtime};
+use crate::history::Keeper;
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
@@ -161,7 +162,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     let (listeners, role) = ports::bind_for_role(available)?;
     // Only now: a Redis that still has the port may still be writing its files.
     let preload = load_at_start(&settings, &common.startup, &common.directory)?;
-    let journals = open_data(&settings)?;
+    let journals = open_data(&settings, &common.startup)?;
     let member = Memories {
         election: remember_elections(&settings)?,
         scopes: remember_scopes(&settings)?,
@@ -177,7 +178,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
 }
 
 /// Makes the data directory ready: the same files for each shard; none without a log.
-fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
+fn open_data(settings: &Settings, startup: &Startup) -> Result<Vec<JournalConfig>, StartError> {
     if !settings.persistence.aof {
         return Ok(Vec::new());
     }
@@ -189,6 +190,10 @@ fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
         now: HostClock::start().now(),
     };
     let mut disk = FileDisk::new(directory);
+    if startup.history_seconds > 0 {
+        // Opening the directory meets the same faults, and reports them.
+        _ = block_on(kevy_log::history::adopt_superseded(&mut disk));
+    }
     let journals = block_on(open_directory(&mut disk, &opener));
     journals.map_err(|fault| unusable(settings, &fault))
 }
@@ -268,7 +273,10 @@ fn run_shards(
         .map_err(StartError::while_doing("start a thread"))?;
     let ends = (ports, gauges, polls);
     let mut seats = seats(settings, common, &plan, ends, listeners, &doorbells);
+    let history = Keeper::start(Path::new(&settings.server.dir))
+        .map_err(StartError::while_doing("start a thread"))?;
     for seat in &mut seats {
+        seat.archive = Some(history.archive());
         seat.config.election = member.election;
         seat.group.clone_from(&member.group);
         seat.config.scopes.clone_from(&member.scopes);

@@ -23,6 +23,8 @@ const LATER: &[(&[&str], &str)] = &[
         &[
             "move-scope",
             "move-scope-ingest",
+            "backup.head",
+            "backup.read",
             "repl.token",
             "repl.wait",
             "scope",

@@ -18,7 +18,7 @@ const SHARDS: u16 = 2;
 const CONTENTS: &str = "contents.txt";
 
 /// The format that is written.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 /// The databases that its sample uses beside 0.
 const DATABASES: [u32; 2] = [3, 7];
 
@@ -178,10 +178,15 @@ fn files_of_format_4_are_read() {
 
 #[test]
 fn files_of_format_5_are_read() {
+    read(5);
+}
+
+#[test]
+fn files_of_format_6_are_read() {
     if std::env::var_os("KEVY_BLESS").is_some() {
         make(&samples(FORMAT));
     }
-    read(5);
+    read(6);
 }
 
 /// Written under `allkeys-lfu`, after 20 reads of one key with `lfu-log-factor 0`.

@@ -60,6 +60,10 @@ pub struct Startup {
     pub stop_writes_on_bgsave_error: bool,
     /// `scrub-rate`, in bytes per second over all shards.
     pub scrub_rate: u64,
+    /// `history-seconds`.
+    pub history_seconds: u64,
+    /// `history-max-size`, in bytes.
+    pub history_max_size: u64,
     /// Of keys and of clients.
     pub eviction: Eviction,
     /// `replica-priority`, if it is set.
@@ -111,6 +115,8 @@ impl Default for Startup {
             dbfilename: "dump.rdb".into(),
             stop_writes_on_bgsave_error: true,
             scrub_rate: 1024 * 1024,
+            history_seconds: 3600,
+            history_max_size: 0,
             eviction: Eviction::default(),
             replica_priority: None,
             debug_command: Permission::Yes,

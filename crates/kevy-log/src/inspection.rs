@@ -373,6 +373,7 @@ async fn leftovers(
     shards: &[ShardInspection],
 ) -> Result<Vec<(String, Leftover)>, DirectoryFault> {
     let mut names = list(disk).await?;
+    names.retain(|name| !crate::history::is_kept(name));
     let mut images = read_checkpoint(disk, layout).await?;
     for name in names.iter().filter(|name| parse_commit(name).is_some()) {
         images.extend(read_images(disk, name, layout).await?);

@@ -8,6 +8,7 @@
 //! * **adopting a snapshot**: once its file is synced the manifest names it and the segments from its position on; what it
 //!   replaces is removed afterwards, but for the segments that the replication backlog needs.
 
+mod archiving;
 mod backoff;
 mod endings;
 mod health;
@@ -76,8 +77,8 @@ pub struct Journal {
     is_snapshot_settled: bool,
     /// An operation is under way for a snapshot that was given up.
     is_abandoned_busy: bool,
-    /// Files that are not needed any more; the first is being removed if `is_removing`.
-    unneeded: VecDeque<Arc<str>>,
+    /// Files that are not needed any more, and what becomes of them. The first is under way if `is_removing`.
+    unneeded: VecDeque<(Arc<str>, DiskAction)>,
     is_removing: bool,
     pin: pinning::Pin,
     retention: retention::Retention,
@@ -87,6 +88,9 @@ pub struct Journal {
     health: health::Health,
     /// Size of the snapshot that the log builds on, in bytes.
     base_bytes: u64,
+    /// How much longer it would be without compression.
+    saved_bytes: u64,
+    archive: Option<Arc<crate::history::Archive>>,
     /// What the derived effects since the start of the last snapshot have read.
     derived_bytes: u64,
     /// A segment has begun.
@@ -156,6 +160,8 @@ impl Journal {
             snapshot: None,
             backoff: backoff::Backoff::default(),
             derived_bytes: 0,
+            saved_bytes: 0,
+            archive: None,
             is_snapshot_settled: false,
             is_abandoned_busy: false,
             unneeded: VecDeque::new(),
@@ -361,12 +367,12 @@ impl Journal {
         if self.is_removing {
             return None;
         }
-        let file = Arc::clone(self.unneeded.front()?);
+        let (file, action) = self.unneeded.front()?.clone();
         self.is_removing = true;
         Some(DiskOperation {
             task: DiskTask::Remove,
             file,
-            action: DiskAction::Remove,
+            action,
         })
     }
 

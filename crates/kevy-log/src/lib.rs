@@ -7,6 +7,7 @@
 
 mod aside;
 mod backlog;
+mod block;
 mod checkpoint;
 mod compat;
 mod consistent_cut;
@@ -26,6 +27,8 @@ mod file_inspection;
 mod frame_buffer;
 #[cfg(feature = "fs")]
 pub mod fs;
+#[doc(hidden)]
+pub mod history;
 mod inspection;
 mod journal;
 mod load_fault;
@@ -46,6 +49,7 @@ pub mod routing;
 mod scrub;
 mod small_file;
 mod snapshot;
+mod stamp;
 mod streamed;
 mod survey;
 mod texts;
@@ -56,6 +60,8 @@ pub use aside::AsideJob;
 pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set_aside};
 #[doc(hidden)]
 pub use backlog::{BacklogRange, BacklogReader};
+#[doc(hidden)]
+pub use block::Compressor;
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 #[expect(deprecated, reason = "released items keep their paths")]

@@ -67,6 +67,10 @@ pub struct Loader {
     index: Index,
     notes: Notes,
     snapshot_bytes: u64,
+    /// How much longer the snapshot would be without compression.
+    pub(crate) saved_bytes: u64,
+    /// See [`Loader::leave_blocks_to`].
+    stores: u16,
     /// How many keys the snapshot says it holds that was just loaded.
     snapshot_keys: Option<u64>,
     /// Bytes read so far, both passes.
@@ -128,6 +132,8 @@ impl Loader {
             index: Index::default(),
             notes: Notes::default(),
             snapshot_bytes: 0,
+            saved_bytes: 0,
+            stores: 0,
             snapshot_keys: None,
             read_bytes: 0,
         }
@@ -286,6 +292,7 @@ impl Loader {
     fn next_file(&mut self) -> LoadProgress {
         if let Some((_, FileKind::Snapshot)) = self.files.get(self.at) {
             self.snapshot_bytes = self.reader.offset;
+            self.saved_bytes = self.reader.joiner.saved_bytes;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
         // A crash may have taken the entry of the last note. The next run begins another segment.
@@ -397,6 +404,7 @@ impl Loader {
             self.index_frame(frame.position);
         }
         let mut joiner = std::mem::take(&mut self.reader.joiner);
+        joiner.stores = self.stores;
         let read = joiner.read_items(frame.entries, |item| {
             match item {
                 Item::Entry(entry) => self.read_entry(frame, kind, &entry, apply),

@@ -123,12 +123,15 @@ impl Files {
     }
 }
 
-/// Whether a file is a manifest, a segment, a snapshot or the index of a backlog, and not a copy that was kept for people.
+/// Whether a file is a manifest, a segment, a snapshot, the index of a backlog or part of the history, and not a copy that was kept for people.
 pub fn is_shard_file(name: &str) -> bool {
     let name = name.strip_suffix(crate::TEMPORARY_SUFFIX).unwrap_or(name);
     let kind = name.rsplit('.').next();
     Files::generation_of(name).is_some()
-        && matches!(kind, Some("manifest" | "log" | "snapshot" | "backlog"))
+        && matches!(
+            kind,
+            Some("manifest" | "log" | "snapshot" | "backlog" | "kept" | "zst")
+        )
 }
 
 impl fmt::Display for Layout {

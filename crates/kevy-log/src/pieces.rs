@@ -2,6 +2,8 @@
 //!
 //! Pieces are written one behind the other into one file. A crash may leave the first of them; they count only with the last.
 
+use crate::block::Block;
+use crate::stamp::Stamp;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, push_piece};
 
@@ -34,11 +36,16 @@ pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> 
     [&header[..], entries].concat().into()
 }
 
-/// Puts entries of one file together again.
+/// Puts entries of one file together again, and expands its blocks.
 #[derive(Debug, Default)]
 pub(crate) struct Joiner {
     bytes: Vec<u8>,
     next: u64,
+    /// Blocks that were made for so many stores are handed out as they are.
+    pub(crate) stores: u16,
+    /// How much longer the file would be without blocks.
+    pub(crate) saved_bytes: u64,
+    pub(crate) stamp: Option<Stamp>,
 }
 
 impl Joiner {
@@ -63,15 +70,37 @@ impl Joiner {
         for item in Entries::of(entries).items() {
             let item = item?;
             let Item::Entry(Entry::Piece(piece)) = &item else {
-                take(item)?;
+                self.hand_out(item, &mut take)?;
                 continue;
             };
             for item in Entries::of(&self.join(piece).unwrap_or_default()).items() {
                 // A piece of a piece is nothing that anybody takes.
-                take(item?)?;
+                self.hand_out(item?, &mut take)?;
             }
         }
         Ok(())
+    }
+
+    fn hand_out<E: From<EntryFault>>(
+        &mut self,
+        item: Item<'_>,
+        take: &mut impl FnMut(Item<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Item::Entry(Entry::Effects(requests)) = item else {
+            return take(item);
+        };
+        if let Some(stamp) = Stamp::parse(&requests) {
+            self.stamp = Some(stamp);
+            return Ok(());
+        }
+        let read = Block::read(&requests, |block| {
+            self.saved_bytes += block.saved_bytes();
+            if block.store_among(self.stores).is_some() {
+                return take(Item::Entry(Entry::Effects(requests)));
+            }
+            block.expand(|effects| take(Item::Entry(Entry::Effects(effects))))?
+        });
+        read.unwrap_or_else(|| Ok(take(item)))?
     }
 
     /// Whether the last piece of an entry is still to come.

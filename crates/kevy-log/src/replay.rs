@@ -1,5 +1,6 @@
 //! Carries out what a log says.
 
+use crate::block::Block;
 use bytes::BytesMut;
 use kevy_engine::commands::{CommandIndex, SCOPED_EFFECT};
 use kevy_engine::keyspace::Access;
@@ -91,7 +92,23 @@ pub(super) fn replay_selected(
     keyspace: &mut Keyspace,
     now: Now,
     requests: &Requests<'_>,
+    selects: impl FnMut(Args<'_>) -> bool,
+) -> Result<(), String> {
+    replay_within(keyspace, now, requests, selects, false)
+}
+
+/// Blocks do not nest.
+fn replay_block(keyspace: &mut Keyspace, now: Now, block: &Block<'_>) -> Result<(), String> {
+    let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, |_| true, true));
+    replayed.map_err(|_| "BLOCK, whose compressed data is damaged")?
+}
+
+fn replay_within(
+    keyspace: &mut Keyspace,
+    now: Now,
+    requests: &Requests<'_>,
     mut selects: impl FnMut(Args<'_>) -> bool,
+    is_block: bool,
 ) -> Result<(), String> {
     let mut effects = Effects::off();
     let mut replayer = Replayer::default();
@@ -100,6 +117,10 @@ pub(super) fn replay_selected(
     requests.for_each(|args| {
         prefetch(keyspace);
         if is_label(args) || !selects(args) {
+            return;
+        }
+        if let Some(block) = Block::parse(args).filter(|_| !is_block) {
+            failed = failed.take().or(replay_block(keyspace, now, &block).err());
             return;
         }
         let (database, request) = split_effect(args);

@@ -2,6 +2,7 @@
 //!
 //! These items are internal to kevy, and may change.
 
+use crate::block::Block;
 use crate::replay::{Effect, changes_libraries};
 use kevy_engine::Keyspace;
 use kevy_proto::ids::ShardId;
@@ -38,6 +39,9 @@ impl Keyspaces for [Keyspace] {
 /// Where `effect` is applied among the stores of `map`.
 #[inline]
 pub fn route(map: SlotMap, effect: Args<'_>) -> Route {
+    if let Some(store) = Block::parse(effect).and_then(|block| block.store_among(map.shards())) {
+        return Route::One(store);
+    }
     let Some(key) = key_of_effect(effect) else {
         return if changes_libraries(effect) {
             Route::Libraries

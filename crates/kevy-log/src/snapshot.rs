@@ -4,6 +4,8 @@
 use super::frame_buffer::FrameBuffer;
 use super::operation::DiskAction;
 use super::pieces::{self, framed, in_frames};
+use crate::block::Block;
+use crate::stamp::Stamp;
 use bytes::Bytes;
 use kevy_proto::domain::Note;
 use kevy_proto::log::{
@@ -41,6 +43,8 @@ pub struct SnapshotWriter {
     end: u64,
     /// Up to where of the file was written.
     written: u64,
+    /// How much longer it would be without compression.
+    pub(crate) saved_bytes: u64,
     is_busy: bool,
     state: State,
 }
@@ -85,6 +89,7 @@ impl SnapshotWriter {
             waiting: VecDeque::from([first]),
             end: header.position,
             written: 0,
+            saved_bytes: 0,
             is_busy: false,
             state: State::Open,
         }
@@ -92,6 +97,12 @@ impl SnapshotWriter {
 
     pub(crate) fn push_note(&mut self, note: &Note) {
         self.next_frame.append(|out| push_note(out, note));
+    }
+
+    /// Ends the first frame, which stays short for those who read nothing else.
+    pub(crate) fn stamp(&mut self, stamp: Stamp) {
+        self.next_frame.append(|out| stamp.push(out));
+        self.seal_frame();
     }
 
     /// Adds what rebuilds entries.
@@ -109,6 +120,7 @@ impl SnapshotWriter {
 
     /// The same for effects that are encoded already. They become one entry, unless that would make a long frame.
     pub(crate) fn push_encoded(&mut self, effects: &Requests<'_>) {
+        Block::read(effects, |block| self.saved_bytes += block.saved_bytes());
         if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {
             return effects.for_each(|effect| self.push(std::iter::once(effect)));
         }

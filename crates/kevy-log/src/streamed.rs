@@ -79,6 +79,13 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
+    /// Hands out the compressed blocks that were made for so many stores as they are. [`route`](crate::routing::route) finds their
+    /// stores, and [`replay`](crate::replay()) expands them.
+    #[doc(hidden)]
+    pub fn leave_blocks_to(&mut self, stores: u16) {
+        self.joiner.stores = stores;
+    }
+
     /// Takes the next bytes, and hands each entry that is whole to `take`.
     ///
     /// # Errors

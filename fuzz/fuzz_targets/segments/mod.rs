@@ -1,5 +1,7 @@
 //! Log segments through the loader and the routing: nothing panics, and the loaded keys do not depend on the shard count.
 
+mod history;
+
 use bytes::BytesMut;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::{Effects, Keyspace};
@@ -27,6 +29,7 @@ pub fn check(data: &[u8]) {
         push_effects(&mut entry, std::iter::once(request.args()));
         entry
     };
+    history::check(data);
     load(data);
     load(&segment(lines().map(BytesMut::from)));
     // The input itself is a torn tail there.

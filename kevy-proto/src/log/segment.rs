@@ -9,7 +9,7 @@ pub const SEGMENT_HEADER_BYTES: usize = 64;
 const LOG_MAGIC: [u8; 8] = *b"KEVYLOG\n";
 const SNAPSHOT_MAGIC: [u8; 8] = *b"KEVYSNP\n";
 /// The version of the format that is written, and the newest that is read.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
 /// How many bytes of the header the checksum covers; it stands behind them.
 const CHECKED_BYTES: usize = 44;
 

@@ -23,6 +23,8 @@ pub struct Capabilities {
     pub labels: bool,
     /// `derive`: it keeps all keys of this stream together, and applies effects that compute one key from others.
     pub derive: bool,
+    /// `blocks`: it reads compressed blocks in a snapshot.
+    pub blocks: bool,
     /// `group`: it is no member, and wants to be told whom it follows.
     pub group: bool,
     /// The pair `MEMBER`: its name among the members of a cluster that elects.
@@ -54,6 +56,7 @@ impl Capabilities {
             capabilities.group |= name == b"group";
             capabilities.labels |= name == b"labels";
             capabilities.derive |= name == b"derive";
+            capabilities.blocks |= name == b"blocks";
         }
         capabilities
     }
@@ -68,6 +71,7 @@ impl Capabilities {
             (self.labels, "labels"),
             (self.group, "group"),
             (self.derive, "derive"),
+            (self.blocks, "blocks"),
         ];
         let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
         (!names.is_empty()).then(|| names.join(","))

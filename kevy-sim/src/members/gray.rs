@@ -104,7 +104,7 @@ impl<P: Scene> Troubles<P> {
         self.record_until(sim, "no DNS", member, "", span);
     }
 
-    fn step_clock(&self, sim: &World, member: usize, millis: i64) {
+    pub(crate) fn step_clock(&self, sim: &World, member: usize, millis: i64) {
         self.nodes[member].gray().clock_step_millis.set(millis);
         let (least, most) = &mut self.play.shared().clock_steps.borrow_mut()[member];
         (*least, *most) = (millis.min(*least), millis.max(*most));

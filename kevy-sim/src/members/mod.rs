@@ -13,7 +13,7 @@ mod visitor;
 pub(crate) use driver::{Stage, simulate};
 pub(crate) use findings::Findings;
 pub use operator::{FIRST_OPERATOR_SEED, has_operator};
-pub(crate) use operator::{KEPT, Loss, copies_on, has_recovered, keys_on};
+pub(crate) use operator::{KEPT, Loss, copies_on, has_recovered, keys_on, within};
 pub use timeline::{Moment, Role, Timeline, What};
 pub(crate) use troubles::{Cut, Remedy, Troubles};
 pub(crate) use visitor::{AWAY, Visitor, spawn_witness};

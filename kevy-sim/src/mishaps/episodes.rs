@@ -35,6 +35,9 @@ impl Operator {
             self.start(&all).await;
             self.settle().await?;
         }
+        if self.toss() {
+            self.go_back_in_time().await?;
+        }
         self.write_everywhere().await
     }
 

@@ -4,6 +4,7 @@
 mod episodes;
 mod observer;
 mod operator;
+mod restores;
 
 use crate::checks::Violation;
 use crate::events::is_bug;
@@ -35,6 +36,7 @@ pub const OPERATIONS: &[Operation] = &[
     Operation::ColdStart,
     Operation::OverlappingStops,
     Operation::CrashInFullSync,
+    Operation::RestoreToTime,
 ];
 /// The bugs of elections that only these seeds show.
 pub const MUTATIONS: &[(kevy_elect::Mutation, &str)] =

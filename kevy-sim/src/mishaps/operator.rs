@@ -52,7 +52,7 @@ impl Operator {
         sleep(self.down_after().mul_f64(most * self.rng.unit_f64())).await;
     }
 
-    fn order(&self, order: impl FnOnce(&mut Troubles<Play>, &mut World) + 'static) {
+    pub(super) fn order(&self, order: impl FnOnce(&mut Troubles<Play>, &mut World) + 'static) {
         self.play.orders.borrow_mut().push(Box::new(order));
     }
 
@@ -106,7 +106,7 @@ impl Operator {
         self.await_down(members, false).await;
     }
 
-    fn running(&self) -> Vec<usize> {
+    pub(super) fn running(&self) -> Vec<usize> {
         (0..self.play.options().members)
             .filter(|member| !self.play.down.borrow().contains(member))
             .collect()

@@ -10,6 +10,7 @@ mod disk;
 mod ending;
 mod file;
 mod gray;
+mod history;
 mod listen;
 mod mesh;
 mod overhearing;
@@ -107,6 +108,9 @@ impl Seat {
             startup.scrub_rate = FAST_SCRUB_RATE;
             shard.set_startup(startup);
         }
+        if let Some(archive) = self.host.archive() {
+            shard.set_archive(archive);
+        }
         Box::pin(kevy_node::drive::drive(shard, self.host, || {}))
     }
 }
@@ -124,6 +128,8 @@ pub struct Upstream {
     /// The names that lead this node to another host than the one of that name.
     hosts: Rc<RefCell<BTreeMap<&'static str, &'static str>>>,
     gray: Rc<gray::Gray>,
+    /// Superseded files stay on its disk.
+    pub(crate) keeps_history: Rc<Cell<bool>>,
     /// Is shown the heartbeats that the node sends.
     pub(crate) on_heartbeat: Rc<std::cell::OnceCell<overhearing::OnHeartbeat>>,
 }
@@ -206,6 +212,7 @@ pub struct Hooks {
 /// What the shards of one node share.
 pub(crate) struct Process {
     group_memory: GroupMemory,
+    archive: Option<Arc<kevy_node::log::history::Archive>>,
     options: Rc<Options>,
     trace: Rc<Trace>,
     marks: Rc<Marks>,
@@ -254,6 +261,8 @@ impl Node {
         sabotage: Option<Sabotage>,
         make_shard: MakeShard,
     ) -> Self {
+        // The first seeds keep none, like a program that hosts a node by itself.
+        let keeps_history = context.options.seed >= crate::members::FIRST_OPERATOR_SEED;
         let disk = options
             .disk
             .map(|disk| SimulatedDisk::new(options.seed ^ 0xf11e, disk.faults));
@@ -264,7 +273,10 @@ impl Node {
             sabotage,
             stop: Rc::default(),
             disk,
-            upstream: Upstream::default(),
+            upstream: Upstream {
+                keeps_history: Rc::new(keeps_history.into()),
+                ..Upstream::default()
+            },
             hooks: Hooks::default(),
             starts: Rc::default(),
             make_shard,
@@ -297,6 +309,7 @@ impl Node {
         if let Some(disk) = &self.disk {
             process.group_memory = GroupMemory::read(&mut disk.reliable()).await;
         }
+        let is_due = process.begin_history().await;
         let process = Rc::new(process);
         self.starts.set(self.starts.get() + 1);
         let mut journals = self.open_data(process.now()).await?.into_iter();
@@ -326,6 +339,7 @@ impl Node {
             Rc::clone(&process),
             Rc::clone(&is_stopped),
         ));
+        let keeper = is_due.map(|is_due| spawn(history::keep(Rc::clone(&process), is_due)));
         let mut restart = Ok(None);
         while restart.is_ok()
             && let Some(ended) = shards.join_next().await
@@ -335,6 +349,9 @@ impl Node {
             }
         }
         stopper.abort();
+        if let Some(keeper) = keeper {
+            keeper.abort();
+        }
         process.stop_accepting();
         if restart.is_err() && is_stopped.get() {
             // The request still holds if the node starts again.
@@ -396,6 +413,7 @@ impl Node {
         let inboxes = (0..options.shards).map(|_| Rc::default()).collect();
         Process {
             group_memory: GroupMemory::default(),
+            archive: None,
             clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
             trace: Rc::clone(&self.trace),
             marks: Rc::clone(&self.marks),

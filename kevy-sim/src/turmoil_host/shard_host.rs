@@ -59,6 +59,10 @@ impl Drop for ShardHost {
 }
 
 impl ShardHost {
+    pub(super) fn archive(&self) -> Option<std::sync::Arc<kevy_node::log::history::Archive>> {
+        self.process.archive.clone()
+    }
+
     pub(super) fn group_memory(&self) -> &kevy_node::shard::GroupMemory {
         &self.process.group_memory
     }

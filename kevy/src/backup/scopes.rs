@@ -69,11 +69,11 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
         for part in &mut parts {
             let copied = part.copy_piece(&mut writer);
             copied.map_err(server_fault(&part.server))?;
-            write(writer.take()).map_err(TransferError::writing(&backup.rdb))?;
+            write(writer.take()).map_err(TransferError::writing(backup.rdb()))?;
         }
         parts.retain(|part| !part.has_ended);
     }
-    write(writer.finish()).map_err(TransferError::writing(&backup.rdb))?;
+    write(writer.finish()).map_err(TransferError::writing(backup.rdb()))?;
     Ok(size)
 }
 

@@ -7,6 +7,7 @@ mod report;
 
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
+use crate::history;
 use crate::startup::{StartError, data_directory};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
@@ -34,12 +35,14 @@ enum CheckError {
     NoData(String),
     #[error("{0}")]
     Directory(#[from] DirectoryFault),
+    #[error("{0}")]
+    History(#[from] Box<dyn std::error::Error>),
 }
 
 /// What to check.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Check {
-    /// The data directory; no server may be using it
+    /// The data directory, which no server may be using, or the directory of `kevy backup --follow`
     dir: PathBuf,
     /// Cut a damaged log before the damage, so that a server starts; what is cut is kept aside
     #[arg(long)]
@@ -67,6 +70,15 @@ impl Check {
 
 /// What there is to tell, and whether a server starts with all of it.
 fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckError> {
+    if history::is_backup(directory) {
+        let (text, is_whole) = history::verify(directory)?;
+        let verdict = if is_whole {
+            "whole"
+        } else {
+            "DAMAGED: fetch these files again, if you have a copy of the backup. They cannot be repaired"
+        };
+        return Ok((format!("{text}{verdict}\n"), is_whole));
+    }
     // A lock makes the directory it is in.
     if !has_data(directory) {
         return Err(CheckError::NoData(directory.display().to_string()));
@@ -80,6 +92,15 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
 };
     let inspection = inspect(&mut disk)?;
     text.push_str(&report::describe(&inspection));
+    // No start needs the history, so it has no part in the verdict.
+    if inspection.is_whole()
+        && block_on(kevy_log::Disk::list(&mut disk))
+            .unwrap_or_default()
+            .iter()
+            .any(|name| kevy_log::history::is_kept(name))
+    {
+        text.push_str(&history::verify(directory)?.0);
+    }
     if inspection.is_whole() || !wants_repair {
         text.push_str(report::verdict(&inspection, wants_repair));
         return Ok((text, inspection.is_whole()));

@@ -25,6 +25,7 @@ mod tests;
 
 pub(crate) use at_start::Preload;
 pub(crate) use choosing::load_at_start;
+pub(crate) use target::refuse_used;
 
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
@@ -75,10 +76,10 @@ impl Import {
 
     fn import(&self) -> Result<Report, TransferError> {
         let source = Source::find(&self.source)?;
-        target::refuse_used(&self.dir, &self.source)?;
+        refuse_used(&self.dir, &self.source)?;
         let _lock = data_directory::lock(&self.dir)?;
         // A server or another import may have had the directory in between.
-        target::refuse_used(&self.dir, &self.source)?;
+        refuse_used(&self.dir, &self.source)?;
         self.write(&source, None)
     }
 
@@ -114,7 +115,7 @@ impl Import {
         Ok(loader.finish())
     }
 
-    fn opener() -> Opener {
+    pub(crate) fn opener() -> Opener {
         Opener {
             shards: 1,
             run: HostEntropy.next_u64(),
@@ -122,4 +123,21 @@ impl Import {
             now: HostClock::start().now(),
         }
     }
+}
+
+/// Makes a new data directory of `keyspaces`, which are left empty, and of the requests that load function `libraries`.
+pub(crate) fn write_directory(
+    directory: &std::path::Path,
+    keyspaces: &mut [kevy_engine::Keyspace],
+    libraries: &[kevy_proto::resp::RequestBuffer],
+) -> Result<(), TransferError> {
+    let _lock = data_directory::lock(directory)?;
+    refuse_used(directory, directory)?;
+    target::make(directory, || {
+        let mut placing = Placing::new(directory, &Import::opener(), None);
+        keyspaces
+            .iter_mut()
+            .try_for_each(|keyspace| placing.place(keyspace))?;
+        placing.finish(libraries)
+    })
 }

@@ -42,7 +42,7 @@ impl Contents {
 }
 
 /// Refuses a directory that holds kevy's data, or other files unless `source` is among them.
-pub(super) fn refuse_used(directory: &Path, source: &Path) -> Result<(), TransferError> {
+pub(crate) fn refuse_used(directory: &Path, source: &Path) -> Result<(), TransferError> {
     let is_free = match Contents::of(directory)? {
         Contents::Interrupted => true,
         Contents::Orphans | Contents::Data => false,

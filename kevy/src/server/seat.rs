@@ -38,6 +38,7 @@ pub(super) struct Seat {
     pub(super) group: GroupMemory,
     pub(super) preload: Vec<Preload>,
     directory: Arc<ServerDirectory>,
+    pub(super) archive: Option<Arc<kevy_log::history::Archive>>,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
     startup: Startup,
@@ -100,6 +101,7 @@ pub(super) fn seats(
             group: GroupMemory::default(),
             preload: Vec::new(),
             directory: Arc::clone(&common.directory),
+            archive: None,
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
             startup: common.startup.clone(),
@@ -129,6 +131,9 @@ impl Seat {
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_data_directory(self.directory);
+        if let Some(archive) = self.archive {
+            shard.set_archive(archive);
+        }
         if let Some(board) = self.board {
             shard.report_to(Box::new(board));
         }

@@ -41,6 +41,8 @@ pub(super) struct Server {
     pub(super) copy_set_aside: Option<String>,
     /// How many the scrub has found since the start.
     pub(super) damaged_files: Option<u64>,
+    /// In Unix seconds.
+    pub(super) history_oldest_time: Option<u64>,
     pub(super) state: String,
 }
 
@@ -426,6 +428,7 @@ impl Server {
             copy_set_aside: info
                 .and_then(|info| filled(info, "sync_last_copy_set_aside"))
                 .map(String::from),
+            history_oldest_time: whole(info.and_then(|info| info.number("history_oldest_time"))),
             damaged_files: whole(info.and_then(|info| info.number("scrub_damaged_files"))),
             state: match &sample.info {
                 Ok(info) => trouble(info).map_or("ok", |(words, _)| words).into(),

@@ -121,6 +121,12 @@ fn notes(report: &Report) -> Vec<String> {
     }));
     for server in &report.servers {
         let name = server.name.as_ref().unwrap_or(&server.address);
+        if let Some(seconds @ 1..) = server.history_oldest_time {
+            lines.push(format!(
+                "The history of {name} goes back to {}",
+                crate::history::show(seconds.saturating_mul(1000))
+            ));
+        }
         if let Some(copy) = &server.copy_set_aside {
             lines.push(format!(
                 "A full sync has replaced data of {name}, which kept it in {copy}"

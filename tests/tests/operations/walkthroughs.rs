@@ -29,6 +29,16 @@ cp -r redis/dump.rdb redis/appendonlydir .
 gzip -k dump.rdb
 "#;
 
+/// A group whose primary has the port 6004 and the directory `data`. Its keys were flushed, and a snapshot was taken since.
+const FLUSHED_GROUP: &str = "member() { kevy --cluster-node-id $1 --port $2 --replication-listen-port-base $3 --threads 1 --dir $1 \\
+    --cluster-peers data@127.0.0.1:6204:6004,m2@127.0.0.1:6205:6005,m3@127.0.0.1:6206:6006 2> $1.log & }
+member data 6004 16004; member m2 6005 16005; member m3 6006 16006
+until redis-cli -p 6004 mset user:1 old user:2 old 2>/dev/null | grep -qx OK; do
+  for port in 6005 6006; do redis-cli -p $port failover to 127.0.0.1 6004 >/dev/null 2>&1 || true; done; sleep 0.5
+done
+redis-cli -p 6004 flushall; redis-cli -p 6004 save; redis-cli -p 6004 set user:2 new
+";
+
 /// What a script is made of.
 enum Step {
     /// The block at this place in the section.
@@ -48,7 +58,7 @@ const SERVE: Step = Shell("kevy --dir data --port 6004 &");
 const AGAIN: Step = Shell("redis-cli -p 6004 shutdown; wait $!; rm -r data");
 
 #[rustfmt::skip]
-const WALKTHROUGHS: [Walkthrough; 10] = [
+const WALKTHROUGHS: [Walkthrough; 11] = [
     ("CLUSTER", &[Block("Cluster mode", 0)], &["0-8191", "8192-16383", "MOVED 12182 127.0.0.1:6006", "OK\nOK\n"]),
     (
         "AVAILABILITY",
@@ -100,6 +110,10 @@ const WALKTHROUGHS: [Walkthrough; 10] = [
         Shell("set +e; date() { read -r _ _ _ script _ < /proc/$BASHPID/stat; kill -TERM $script; echo 0; }"), Block("Move without downtime", 2),
         Shell("redis-cli -p 6379 incrby unpaused 77; redis-cli -p 6004 role")],
         &["OK\nOK\nNot cut over", "77\n", "slave\n"]),
+    ("RECOVERY", &[Shell(FLUSHED_GROUP), Block("Undo a mistake", 0), Shell("set +e"), Block("Undo a mistake", 1),
+        Shell("set -e; until redis-cli -p 6005 get user:1 | grep -q old; do sleep 0.1; done; redis-cli -p 6005 mget user:1 user:2"),
+        Block("Keep the history on another machine", 0), Shell("until kevy log backup 2>/dev/null | grep -a 'SET user:2 new'; do sleep 0.2; done")],
+        &["db0 FLUSHALL", "errors: 1, replies: 2", "old\nnew\n", "SET user:2 new"]),
     ("MONITORING", &[Block("Metrics and probes", 0)], &["ok\n", "kevy_shard_keys{shard=\"1\"}", "Shards of 127.0.0.1:6004"]),
     ("SCOPES", &[Block("Example", 0)], &["MISDIRECTED writer is 127.0.0.1:6004", "OK\n", "10\n"]),
 ];

@@ -4,6 +4,7 @@ mod best_copy;
 mod bootstrap;
 mod directories;
 mod healing;
+mod history;
 mod identity;
 mod peers;
 mod procedures;

@@ -206,6 +206,37 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
         ..blank()
     },
     Directive {
+        section: "persistence",
+        key: "history_seconds",
+        name: "history-seconds",
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "seconds",
+            field: Field {
+                read: |startup| Some(startup.history_seconds as i64),
+                write: |startup, seconds| startup.history_seconds = seconds as u64,
+            },
+        },
+        about: "How far back `kevy restore` can go. Superseded snapshots and segments stay on disk for that, with deleted data. 0: none do.",
+        ..blank()
+    },
+    Directive {
+        section: "persistence",
+        key: "history_max_size",
+        name: "history-max-size",
+        kind: Kind::Memory {
+            min: 0,
+            max: i64::MAX as u64,
+            field: Field {
+                read: |startup| Some(startup.history_max_size),
+                write: |startup, bytes| startup.history_max_size = bytes,
+            },
+        },
+        about: "How much disk space the history may take. 0: the size of the data, or 1gb if that is more.",
+        ..blank()
+    },
+    Directive {
         section: "cluster",
         key: "node_local",
         env: Some("KEVY_CLUSTER_NODE_LOCAL"),

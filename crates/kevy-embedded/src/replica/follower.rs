@@ -40,6 +40,7 @@ impl<'a> Follower<'a> {
         capabilities.members = true;
         capabilities.group = true;
         capabilities.databases = true;
+        capabilities.blocks = true;
         capabilities.derive = true;
         sink.set_capabilities(capabilities);
         Self {

@@ -41,7 +41,8 @@ impl Journal {
         let (log_bytes, base_bytes) = self.sizes();
         let log_bytes = log_bytes + self.derived_bytes / DERIVED_BYTES_PER_LOG_BYTE;
         let has_grown = log_bytes >= min_bytes / u64::from(self.config.manifest.shards.max(1))
-            && log_bytes.saturating_mul(100) >= base_bytes.saturating_mul(percentage);
+            && log_bytes.saturating_mul(100)
+                >= (base_bytes + self.saved_bytes).saturating_mul(percentage);
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
     }
 

@@ -34,9 +34,7 @@ impl Journal {
             }
             DiskTask::Files => self.handle_chore_done(well, now),
             DiskTask::Remove => {
-                // What cannot be removed is left over: the next start removes it.
-                self.is_removing = false;
-                self.unneeded.pop_front();
+                self.end_removal(result.err().as_ref());
                 return JournalNews::Nothing;
             }
             DiskTask::Snapshot | DiskTask::Load | DiskTask::Ballot | DiskTask::Scopes => {
@@ -120,7 +118,7 @@ impl Journal {
             };
         }
         if let Some(snapshot) = self.snapshot.take() {
-            self.base_bytes = snapshot.len_bytes();
+            (self.base_bytes, self.saved_bytes) = (snapshot.len_bytes(), snapshot.saved_bytes);
         }
         self.backoff = Backoff::default();
         self.supersede_segments(old.segments.0);

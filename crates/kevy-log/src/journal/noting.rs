@@ -23,5 +23,6 @@ impl Journal {
     /// The keys were replaced without effects, so the next snapshot must not carry the notes along.
     pub fn forget_copies(&mut self) {
         self.notes.copies = None;
+        self.retain_no_present_segment();
     }
 }

@@ -31,7 +31,19 @@ impl Journal {
     #[doc(hidden)]
     pub fn unpin(&mut self) {
         self.pin.image = None;
-        self.unneeded.extend(self.pin.kept.drain(..));
+        for file in std::mem::take(&mut self.pin.kept) {
+            self.retire(file);
+        }
+    }
+
+    pub(super) fn is_pinned(&self) -> bool {
+        self.pin.image.is_some()
+    }
+
+    pub(super) fn survives_rollback(&self, number: u64) -> bool {
+        self.pin
+            .image
+            .is_none_or(|image| number < image.manifest.segments.0)
     }
 
     /// Whether the manifest names a file of the pinned image.
@@ -66,7 +78,7 @@ impl Journal {
         if self.pin.image.is_some_and(needs) {
             self.pin.kept.push(file.into());
         } else {
-            self.unneeded.push_back(file.into());
+            self.retire(file.into());
         }
     }
 

@@ -28,6 +28,7 @@ impl Journal {
         survey.forget_prerequisites();
         let mut journal = Self::new(config, policy, end, survey, loader.snapshot_bytes(), now);
         journal.retention.index = loader.backlog_index();
+        journal.saved_bytes = loader.saved_bytes;
         journal.notes.copies = loader.copies().cloned();
         let snapshot = journal.config.manifest.segments.0;
         journal.retention.file = journal.has_superseded().then_some(snapshot);

@@ -92,14 +92,15 @@ impl Journal {
         self.retention.first_keepable = self.next_segment();
     }
 
-    /// Gives up the superseded segments if `fault` says that the disk is full. Returns whether there were any.
+    /// Gives up the history and the superseded segments if `fault` says that the disk is full. Returns whether there were any.
     pub fn make_room(&mut self, fault: &DiskFault) -> bool {
         let is_full = matches!(
             fault.kind,
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded
         );
+        let had_history = is_full && self.archive.as_ref().is_some_and(|of| of.ask_for_room());
         if !is_full || !self.has_superseded() {
-            return false;
+            return had_history;
         }
         tracing::warn!(
             "The disk is full: removing {} bytes of old segments that were kept for replicas. Free some space",
@@ -115,6 +116,11 @@ impl Journal {
 impl Journal {
     pub(crate) fn backlog_index(&self) -> &Index {
         &self.retention.index
+    }
+
+    /// Whether the files that the manifest names are intact, and lead to the keys in memory.
+    pub(super) fn is_continuous(&self) -> bool {
+        self.retention.first_keepable <= self.config.manifest.segments.0
     }
 
     pub(super) fn has_superseded(&self) -> bool {
@@ -175,7 +181,7 @@ impl Journal {
         if let Some(number) = self.retention.file.take() {
             let shard = self.config.manifest.shard;
             let file = self.config.files.backlog(shard, number);
-            self.unneeded.push_back(file.into());
+            self.remove(file.into());
         }
     }
 }

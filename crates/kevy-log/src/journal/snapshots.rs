@@ -107,7 +107,7 @@ impl Journal {
         }
         if let Some(snapshot) = self.snapshot.take() {
             self.is_abandoned_busy = snapshot.is_busy();
-            self.unneeded.push_back(snapshot.file);
+            self.remove(snapshot.file);
         }
         true
     }
@@ -117,6 +117,7 @@ impl Journal {
             && self.chore == Chore::None
             && self.is_snapshot_settled
             && snapshot.is_synced()
+            && !self.awaits_empty_beginning()
         {
             let (_, last) = self.config.manifest.segments;
             let file = SnapshotFile {

@@ -86,6 +86,8 @@ pub enum Mutation {
     SkippedInvalidation,
     /// A restart loads only the first version of a function library.
     StaleLibrary,
+    /// The time of a frame is rounded down to a second.
+    EarlyFrameTime,
     /// `XADD` wakes no blocked reader.
     MissedWakeUp,
     /// A session that moves to another shard loses its unsent replies.

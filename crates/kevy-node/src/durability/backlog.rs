@@ -54,13 +54,23 @@ impl Log {
             return;
         }
         self.trim_backlog(env.settings().replication.replication_buffer_size, None);
-        if let Some(position) = self.journal.stream_position()
-            && let Some(own) = position.history.tip()
-            && position.offset > own.start
-            && (self.journal.backlog()).is_none_or(|range| range.first > own.start + 1)
-        {
+        if self.has_outrun_earlier_replicas() {
             self.journal.end_backlog();
         }
+    }
+
+    /// Whether the backlog no longer reaches back to where this node began to write.
+    pub(crate) fn has_outrun_earlier_replicas(&self) -> bool {
+        let Some(position) = self.journal.stream_position() else {
+            return false;
+        };
+        position.history.tip().is_some_and(|own| {
+            position.offset > own.start
+                && self
+                    .journal
+                    .backlog()
+                    .is_none_or(|range| range.first > own.start + 1)
+        })
     }
 }
 

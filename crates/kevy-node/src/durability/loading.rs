@@ -237,10 +237,13 @@ impl Durability {
             (Ok(_), Step::SetAside) => loading.step = Step::Cut,
             (Ok(_), Step::Cut) => loading.step = Step::Open,
             (Ok(_), Step::Settle) => {
-                self.shared.log.open(loading.open_log(env));
+                let mut log = loading.open_log(env);
+                self.history.attach(&mut log);
+                self.shared.log.open(log);
                 self.shared
                     .startup
                     .note_loaded(env, loading.loader.replicated());
+                self.limit_history(env);
             }
             (Ok(_), _) => {}
             // A copy-on-write file system needs room for that, and a full disk must not prevent a start.

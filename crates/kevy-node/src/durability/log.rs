@@ -93,10 +93,21 @@ impl Log {
         opened
     }
 
-    /// What the header of a frame says about when its entries were made, in Unix milliseconds.
+    /// What the header of a frame says about when its entries were made, in Unix milliseconds. The turn may have begun long ago,
+    /// and a restore must not find a write at a time before it was made.
     #[inline]
     pub(super) fn time_of_frame(env: &Env) -> u64 {
-        env.now().unix.0.max(0).cast_unsigned()
+        let time = if env.is_outdated_at(env.clock()) {
+            env.read_unix_micros() / 1000
+        } else {
+            env.now().unix.0
+        };
+        let error = if env.is_mutant(crate::base::Mutation::EarlyFrameTime) {
+            time % 1000
+        } else {
+            0
+        };
+        (time - error).max(0).cast_unsigned()
     }
 
     /// Changes when the log is synced.

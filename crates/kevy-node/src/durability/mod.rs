@@ -6,7 +6,7 @@
 //! * While the log cannot be written, writes are refused.
 //!
 //! `loading` reads it all back at the start, `reloading` while the node serves, and `snapshots` keeps the log short.
-//! `scrubbing` looks for bit rot.
+//! `scrubbing` looks for bit rot, and `history` keeps superseded files for a while.
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
 mod applicants;
@@ -16,6 +16,7 @@ mod dump;
 mod frames;
 mod full_disk;
 mod gate;
+mod history;
 mod loading;
 mod log;
 mod redis_replicas;
@@ -36,6 +37,7 @@ pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;
 pub(crate) use gate::Authority;
 use gate::Gate;
+pub(crate) use history::FileRead;
 use kevy_log::DiskOperation;
 use kevy_proto::ids::TransactionId;
 use kevy_proto::time::Instant;
@@ -43,7 +45,7 @@ pub(crate) use loading::Loading;
 use loading::Start;
 pub(crate) use log::{Appended, Log};
 use std::sync::Arc;
-pub(crate) use walk::{Walk, Walked};
+pub(crate) use walk::{Purpose, Walk, Walked};
 
 #[doc(hidden)]
 pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
@@ -117,7 +119,8 @@ pub(crate) struct Durability {
     redis_replicas: Vec<redis_replicas::RedisReplica>,
     inquiries: applicants::Inquiries,
     scrubbing: scrubbing::Scrubbing,
-    /// A read of a segment for a replica is under way.
+    history: history::History,
+    /// A read of a segment for a replica or a backup is under way.
     is_reading_backlog: bool,
     gate: Gate,
     events: Vec<Event>,
@@ -142,6 +145,7 @@ impl Durability {
             inquiries: applicants::Inquiries::default(),
             scrubbing: scrubbing::Scrubbing::new(),
             is_reading_backlog: false,
+            history: history::History::default(),
             gate: Gate::default(),
             events: Vec::new(),
         }

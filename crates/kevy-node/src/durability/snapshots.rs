@@ -158,6 +158,8 @@ impl Log {
     ) {
         self.journal.begin_snapshot(position);
         self.journal
+            .stamp_snapshot(Self::time_of_frame(env), walk.data_bytes());
+        self.journal
             .push_entries(libraries.iter().map(RequestBuffer::args));
         // The segment before it is synced first, and the log has nothing that recovery could drop.
         if let Some(number) = self.journal.snapshot_number() {

@@ -33,6 +33,7 @@ impl Durability {
         journal.settle_earlier_runs(now, Log::time_of_frame(env));
         let mut log = Log::new(journal, env);
         log.is_serving = true;
+        self.history.attach(&mut log);
         self.shared.log.open(log);
     }
 

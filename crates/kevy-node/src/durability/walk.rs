@@ -1,13 +1,14 @@
 //! A snapshot of all stores at one moment, for a file or for replicas.
 //!
 //! It begins with every store latched. Then each shard walks over its own keys, a few in each turn, and queues the effects that
-//! rebuild them. Shard 0 takes these out, and its file or its replicas set the pace.
+//! rebuild them, compressed. Shard 0 takes these out, and its file or its replicas set the pace.
 
 use super::Durability;
 use crate::base::{Env, NodeEvent};
 use crate::store::{Store, Stores};
 use kevy_engine::Effects;
 use kevy_engine::keyspace::SnapshotProgress;
+use kevy_log::Compressor;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use parking_lot::Mutex;
@@ -57,7 +58,19 @@ struct Queue {
     left: usize,
     keys: u64,
     is_gone: bool,
-    is_for_file: bool,
+    purpose: Purpose,
+    /// The memory of the keys when the walk began.
+    data_bytes: u64,
+}
+
+/// Who gets the effects.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    #[default]
+    File,
+    Replicas,
+    /// Some of them read no compressed blocks.
+    PlainReplicas,
 }
 
 /// The walk under way, on shard 0. Dropping it ends the walk.
@@ -90,6 +103,10 @@ pub(super) struct Walker {
     is_paused: bool,
     /// The queue is full, and the store is at its limit.
     is_full: bool,
+    /// It takes memory, so it lasts only as long as a walk.
+    compressor: Option<Compressor>,
+    /// A count of the work for clients, as of the last stint.
+    served: u64,
 }
 
 /// One turn's share of a walk.
@@ -98,6 +115,8 @@ pub(crate) struct Stint {
     began: Instant,
     time: Duration,
     steps_left: usize,
+    /// No client has needed the shard since the last one.
+    is_idle: bool,
 }
 
 impl Walk {
@@ -126,6 +145,10 @@ impl Walk {
         Walked::Step
     }
 
+    pub(crate) fn data_bytes(&self) -> u64 {
+        self.0.queue.lock().data_bytes
+    }
+
     pub(crate) fn has_steps(&self) -> bool {
         !self.0.queue.lock().steps.is_empty()
     }
@@ -152,13 +175,13 @@ impl SharedWalk {
         env: &mut Env,
         stores: &mut Stores,
         only: Option<ShardId>,
-        is_for_file: bool,
+        purpose: Purpose,
     ) -> Walk {
         let shared = Arc::clone(self);
         let mut queue = shared.queue.lock();
         let number = shared.number.fetch_add(1, SeqCst) + 1;
         assert!(number % 2 == 1, "one walk runs at a time");
-        queue.is_for_file = is_for_file;
+        queue.purpose = purpose;
         for id in env
             .all_shards()
             .filter(|id| only.is_none_or(|only| only == *id))
@@ -166,7 +189,8 @@ impl SharedWalk {
             let store = stores.get(id);
             // Its owner may not have seen the end of the last walk yet.
             store.keyspace.abandon_snapshot();
-            if is_for_file {
+            queue.data_bytes += store.keyspace.used_bytes() as u64;
+            if purpose == Purpose::File {
                 store.keyspace.begin_file_snapshot(env.now().unix);
             } else {
                 store.keyspace.begin_snapshot();
@@ -225,10 +249,12 @@ impl Durability {
     }
 
     /// This turn's share. It grows with the turns, which keeps the walk's part of the time when clients make them long.
-    pub(crate) fn begin_stint(&self, env: &Env) -> Stint {
+    /// `served` changes whenever the shard works for a client.
+    pub(crate) fn begin_stint(&mut self, env: &Env, served: u64) -> Stint {
         let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
         let stretch = (self.walker.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX);
         Stint {
+            is_idle: std::mem::replace(&mut self.walker.served, served) == served,
             began: env.clock(),
             time: TIME_PER_TURN * stretch,
             steps_left: STEPS_PER_TURN * stretch as usize,
@@ -255,15 +281,13 @@ impl Durability {
         }
         // While the walk pauses, what clients touch is still written ahead.
         walker.is_paused = queue.bytes >= QUEUED_BYTES;
-        walker.is_full = walker.is_paused && queue.is_for_file && is_at_limit(env, store);
+        walker.is_full =
+            walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
         if walker.is_paused {
             walker.due = Some(env.clock() + FULL_REST);
             return false;
         }
-        let (mut effects, rests) = (
-            queue.spare.pop().unwrap_or_else(Effects::on),
-            queue.is_for_file,
-        );
+        let (mut effects, purpose) = (queue.spare.pop().unwrap_or_else(Effects::on), queue.purpose);
         drop(queue);
         // Snapshots are frequent while a keyspace is filled, and its lookups need the huge pages.
         if used_bytes <= walker.used_bytes_before + SMALL_PAGES_BYTES {
@@ -277,13 +301,21 @@ impl Durability {
             env.emit(NodeEvent::SnapshotInPieces);
         }
         let is_running = matches!(progress, SnapshotProgress::Running);
+        let mut compressor = walker.compressor.take();
         if !is_running {
             walker.leave(stores.own());
         }
         stores.release();
+        if purpose != Purpose::PlainReplicas {
+            compressor = compressor.or_else(Compressor::new);
+            compressor
+                .iter_mut()
+                .for_each(|of| of.compress(&mut effects, env.id(), env.shards()));
+        }
+        walker.compressor = compressor.filter(|_| is_running);
         shared.add(number, effects, progress);
         env.wake(ShardId(0));
-        is_running && walker.pace(env, stint, rests)
+        is_running && walker.pace(env, stint, purpose == Purpose::File && !stint.is_idle)
     }
 }
 
@@ -293,6 +325,7 @@ impl Walker {
             store.keyspace.abandon_snapshot();
         }
         (self.due, self.is_paused, self.is_full) = (None, false, false);
+        self.compressor = None;
     }
 
     /// Counts a step. Returns whether the stint has room for another.

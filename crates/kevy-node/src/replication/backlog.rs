@@ -28,6 +28,8 @@ pub(super) struct DiskBacklog {
     limit_bytes: u64,
     range: Option<BacklogRange>,
     superseded_bytes: u64,
+    /// Some other node may have entries of this run.
+    is_shared: bool,
 }
 
 /// How much of the backlog is in memory.
@@ -55,6 +57,18 @@ impl Replication {
         let reserve = self.source.sync_reserve();
         let reserve = reserve.map(|(from, bytes)| (from, bytes as u64));
         log.trim_backlog(self.disk.limit_bytes, reserve);
+        self.disk.is_shared = self.disk.is_shared
+            || self.source.has_links()
+            || self.is_replica()
+            || env.elects()
+            || env.has_scopes();
+        // As in Redis, a primary keeps nothing for replicas before it has had one.
+        if !self.disk.is_shared
+            && let Some(snapshot) = log.journal().config().manifest.snapshot
+            && log.has_outrun_earlier_replicas()
+        {
+            log.forget_backlog_before(snapshot.position);
+        }
         self.disk.superseded_bytes = log.journal().superseded_bytes();
         self.note_logged(log);
         if !self.disk.readers.is_empty() {

@@ -60,6 +60,7 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
         .map(|table| table.own().id)
         .filter(|_| env.elects());
     capabilities.databases = true;
+    capabilities.blocks = true;
     capabilities.labels = true;
     capabilities.derive = !env.needs_values();
     sink.set_capabilities(capabilities);

@@ -5,7 +5,7 @@
 
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
-use crate::durability::{Walk, Walked};
+use crate::durability::{Purpose, Walk, Walked};
 use crate::metrics::Metrics;
 use kevy_log::SnapshotFrames;
 use kevy_proto::ids::ShardId;
@@ -33,10 +33,15 @@ impl Replication {
     pub(crate) fn begin_full_sync(
         &mut self,
         cx: &mut Context<'_>,
-        begin: impl FnOnce(&mut Context<'_>, Option<ShardId>) -> Walk,
+        begin: impl FnOnce(&mut Context<'_>, Option<ShardId>, Purpose) -> Walk,
     ) {
         if let Some(transfer) = SnapshotTransfer::begin(&mut self.source) {
-            let walk = begin(cx, transfer.view().map(|view| view.shard));
+            let purpose = if transfer.may_compress(&self.source) {
+                Purpose::Replicas
+            } else {
+                Purpose::PlainReplicas
+            };
+            let walk = begin(cx, transfer.view().map(|view| view.shard), purpose);
             let frames = SnapshotFrames::begin(&[], &cx.scripts.library_effects());
             self.full_sync = Some(Box::new(FullSync {
                 transfer,

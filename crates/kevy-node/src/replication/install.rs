@@ -35,10 +35,11 @@ pub(crate) struct IncomingKeys {
 
 impl IncomingKeys {
     /// Hands the effects in the next chunk to `apply`. A fault is reported at the end.
-    pub(crate) fn take(&mut self, chunk: &[u8], mut apply: impl FnMut(&Requests<'_>)) {
+    pub(crate) fn take(&mut self, chunk: &[u8], stores: u16, mut apply: impl FnMut(&Requests<'_>)) {
         if self.fault.is_some() {
             return;
         }
+        self.reader.leave_blocks_to(stores);
         let read = self.reader.take(chunk, |entry| {
             match entry {
                 Entry::Effects(requests) => {

@@ -30,6 +30,7 @@ impl Shard {
             log.settle(env, stores);
         });
         self.durability.pace_scrub(&self.env, self.cron_interval());
+        self.durability.limit_history(&self.env);
         self.release_spare_batch();
         self.release_memory_if_due();
 

@@ -29,6 +29,7 @@ impl Shard {
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
             .or_else(|| self.replication.as_mut()?.poll_sync_files(&self.env))
             .or_else(|| self.poll_backlog())
+            .or_else(|| self.durability.poll_file_read())
     }
 
     fn poll_backlog(&mut self) -> Option<DiskOperation> {
@@ -62,6 +63,8 @@ impl Shard {
             .is_some_and(Replication::uses_sync_files);
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
+        } else if task == DiskTask::Load && self.durability.end_file_read(&result) {
+            self.dispatch_events();
         } else if task == DiskTask::Load && self.durability.end_backlog_read() {
             self.handle_backlog(result);
         } else if task == DiskTask::Scopes && uses_sync_files {

@@ -17,6 +17,11 @@ impl Shard {
                     _ if self.env.id() != ShardId(0) => Answer::Done,
                     ControlRequest::AdmitReplica => self.admit_replica(),
                     ControlRequest::Shutdown => return self.depart(Some((from, id))),
+                    ControlRequest::Head => self.durability.head(&self.env).into(),
+                    ControlRequest::Read(read) => {
+                        self.durability.request_read((from, id), read);
+                        return self.dispatch_events();
+                    }
                     ControlRequest::AbortShutdown => self.abort_departure(),
                     ControlRequest::FailOver(timeout) => {
                         return self.fail_over_to_any((from, id), timeout);

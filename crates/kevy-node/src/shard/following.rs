@@ -71,7 +71,9 @@ impl Shard {
             .is_some_and(|of| of.swap_incoming(&mut incoming))
         {
             let mut sorter = Sorter::new(INCOMING);
-            incoming.take(chunk, |requests| self.sort_effects(&mut sorter, requests));
+            incoming.take(chunk, self.shards(), |requests| {
+                self.sort_effects(&mut sorter, requests)
+            });
             self.queue_sorted(&mut sorter);
             self.with_replication(|replication, _| replication.swap_incoming(&mut incoming));
         }

@@ -56,6 +56,7 @@ impl Shard {
             .next_piece()
             .map(|piece| piece.file)
             .unwrap_or_default();
+        loader.leave_blocks_to(self.shards());
         let mut sorter = Sorter::new(target);
         let progress =
             loader.handle_piece(bytes, |requests| self.sort_effects(&mut sorter, &requests));

@@ -1,7 +1,7 @@
 //! Shard 0 begins snapshots, for a file or for replicas, and every shard walks over its own keys for them.
 
 use super::Shard;
-use crate::durability::SaveKind;
+use crate::durability::{Purpose, SaveKind};
 use crate::replication::Replication;
 use kevy_log::DiskFault;
 use kevy_proto::ids::ShardId;
@@ -12,6 +12,12 @@ use std::time::Duration;
 const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 impl Shard {
+    /// Keeps superseded files, which the host then has to trim. To be called on every shard before its first turn.
+    #[doc(hidden)]
+    pub fn set_archive(&mut self, archive: std::sync::Arc<kevy_log::history::Archive>) {
+        self.durability.set_archive(archive);
+    }
+
     pub(super) fn replication_uses_snapshot(&self) -> bool {
         self.replication
             .as_deref()
@@ -34,7 +40,10 @@ impl Shard {
 
     #[inline(never)]
     fn walk_own_store(&mut self) {
-        let mut stint = self.durability.begin_stint(&self.env);
+        let stats = self.metrics.read_stats();
+        let mut stint = self
+            .durability
+            .begin_stint(&self.env, stats.reads + stats.foreign_parts);
         loop {
             self.own_store();
             if !self
@@ -96,10 +105,10 @@ impl Shard {
     /// Begins to write the keys as they are now. All stores are latched, and all commits are in the log.
     pub(super) fn begin_saving(&mut self, kind: SaveKind, position: Option<&Position>) {
         let (changes, libraries) = (self.changes_of_all_stores(), self.scripts.library_effects());
-        let walk = self
-            .durability
-            .walks()
-            .begin(&mut self.env, &mut self.stores, None, true);
+        let walk =
+            self.durability
+                .walks()
+                .begin(&mut self.env, &mut self.stores, None, Purpose::File);
         self.with_own_log(|log, env, _| {
             log.begin_saving(env, (walk, changes), &libraries, kind, position);
         });
@@ -138,8 +147,9 @@ impl Shard {
         {
             let walks = self.durability.walks();
             self.with_replication(|replication, cx| {
-                replication
-                    .begin_full_sync(cx, |cx, only| walks.begin(cx.env, cx.stores, only, false));
+                replication.begin_full_sync(cx, |cx, only, purpose| {
+                    walks.begin(cx.env, cx.stores, only, purpose)
+                });
             });
             self.stores.release();
         }

@@ -49,6 +49,13 @@ impl SnapshotTransfer {
         self.view
     }
 
+    /// Whether all replicas that take it read compressed blocks.
+    #[doc(hidden)]
+    pub fn may_compress(&self, source: &Source) -> bool {
+        let mut links = self.links.iter().filter_map(|link| source.links.get(link));
+        links.all(|link| link.capabilities.blocks)
+    }
+
     /// Whether no replica takes it any more.
     pub fn is_abandoned(&self, source: &Source) -> bool {
         !self.links.iter().any(|link| source.takes_snapshot(*link))

@@ -44,7 +44,7 @@ pub(crate) fn copies_on(disk: &SimulatedDisk) -> Option<Copies> {
 }
 
 /// The files of `directory`, which is empty or ends in a slash.
-pub(super) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
+pub(crate) fn within(disk: &MemoryDisk, directory: &str) -> MemoryDisk {
     let files = disk.files.iter().filter_map(|(name, bytes)| {
         let name = name
             .strip_prefix(directory)
@@ -105,7 +105,9 @@ pub(super) fn rot(
 ) -> Result<Option<String>, Violation> {
     let mut directory = within(&disk.copy(false), "");
     let files = directory.files.iter();
-    let files = files.filter(|(name, bytes)| is_shard_file(name) && !bytes.is_empty());
+    let files = files.filter(|(name, bytes)| {
+        is_shard_file(name) && !kevy_node::log::history::is_kept(name) && !bytes.is_empty()
+    });
     let files: Vec<_> = files.map(|(name, bytes)| (name, bytes.len())).collect();
     if files.is_empty() {
         return Ok(None);

@@ -5,7 +5,7 @@ mod holdings;
 mod neighbours;
 mod replacing;
 
-pub(crate) use files::{copies_on, has_recovered};
+pub(crate) use files::{copies_on, has_recovered, within};
 pub(super) use holdings::keep_writing;
 pub(crate) use holdings::{Holdings, KEPT, keys_on};
 pub(super) use neighbours::Neighbours;
@@ -341,6 +341,7 @@ impl<P: Scene> Troubles<P> {
             | Operation::ColdStart
             | Operation::OverlappingStops
             | Operation::CrashInFullSync
+            | Operation::RestoreToTime
             | Operation::PeersChange => return None,
         };
         self.play.lost(now, member, loss);

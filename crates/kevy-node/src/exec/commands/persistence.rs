@@ -2,10 +2,13 @@
 
 use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
 use crate::clients::Session;
-use crate::durability::SaveKind;
+use crate::durability::{FileRead, SaveKind};
+use crate::exec::control::ControlRequest;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_log::PIECE_BYTES;
+use kevy_log::history::Name;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -58,6 +61,23 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..SAVING
     }
     .of(Kind::Status),
+    NodeCommand {
+        name: "backup.head",
+        flags: SAVING.flags.with(Flags::STALE),
+        complexity: "O(1)",
+        summary: "An internal command with which `kevy backup --follow` asks how far the log is durable.",
+        run: |shard, session, _, _| ask_for_bytes(shard, session, ControlRequest::Head),
+        ..SAVING
+    },
+    NodeCommand {
+        name: "backup.read",
+        arity: 4,
+        flags: SAVING.flags.with(Flags::STALE),
+        complexity: "O(N) for N bytes",
+        summary: "An internal command with which `kevy backup --follow` reads a piece of a snapshot or a segment.",
+        run: read_file,
+        ..SAVING
+    },
 ];
 
 const OFF: ErrorReply = ErrorReply::text(
@@ -145,4 +165,41 @@ fn last_save(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> A
         reply.integer(seconds.filter(|_| has_log).unwrap_or(without_log));
     });
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
+}
+
+/// `BACKUP.READ name offset length`. The reply is null if there is no such file.
+fn read_file(
+    shard: &mut Shard,
+    session: &mut Session,
+    args: Args<'_>,
+    _: &mut BytesMut,
+) -> Answered {
+    let text = |at| str::from_utf8(args.at(at)).unwrap_or_default();
+    let read = FileRead {
+        name: Name::parse(text(1)).ok_or(ErrorReply::text(
+            "ERR that is not the name of a snapshot or a segment",
+        ))?,
+        offset: text(2)
+            .parse()
+            .ok()
+            .filter(|offset| *offset <= u64::MAX / 4)
+            .ok_or(ErrorReply::NotInteger)?,
+        length: text(3)
+            .parse()
+            .ok()
+            .filter(|length| (1..=PIECE_BYTES).contains(length))
+            .ok_or(ErrorReply::NotInteger)?,
+    };
+    ask_for_bytes(shard, session, ControlRequest::Read(read))
+}
+
+fn ask_for_bytes(shard: &mut Shard, session: &mut Session, request: ControlRequest) -> Answered {
+    shard.must_be_durable()?;
+    let finish = Finish::new(|_, _, answers, reply| match answers.first() {
+        Some(Answer::Keys(words)) => reply.bulk(&words[0]),
+        Some(Answer::Failed(error)) => reply.error(error),
+        Some(_) | None => reply.null(),
+    });
+    shard.ask_control(session, request, finish);
+    Ok(Outcome::Later)
 }

@@ -69,6 +69,10 @@ pub(crate) enum ControlRequest {
     Keep(KeepRequest),
     /// A replica asks for a stream over the port of the clients.
     AdmitReplica,
+    /// `BACKUP.HEAD`.
+    Head,
+    /// `BACKUP.READ`.
+    Read(crate::durability::FileRead),
 }
 
 /// What shard 0 is to do with the data directory.

@@ -122,6 +122,7 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
 
 fn file_fields(shard: &Shard) -> Fields {
     let scrub = shard.durability.scrub_report();
+    let history = shard.durability.history_summary();
     let (copies, last_copy) = shard.shared.streams.discards.report();
     let status = if scrub.is_damaged { "err" } else { "ok" };
     vec![
@@ -131,6 +132,11 @@ fn file_fields(shard: &Shard) -> Fields {
         ("scrub_damaged_files", scrub.damaged_files.to_string()),
         ("sync_copies_set_aside", copies.to_string()),
         ("sync_last_copy_set_aside", last_copy),
+        (
+            "history_oldest_time",
+            history.oldest_time.div_ceil(1000).to_string(),
+        ),
+        ("history_bytes", history.bytes.to_string()),
     ]
 }
 

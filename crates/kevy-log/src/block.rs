@@ -1,0 +1,202 @@
+//! A block is some effects of a snapshot, compressed: `BLOCK store stores length data padding`.
+//!
+//! `data` is a Zstandard frame with one entry of `length` bytes. Its keys all belong to one of so many stores, so a reader with as
+//! many stores leaves the whole block to that one's core.
+
+use bytes::BytesMut;
+use kevy_engine::Effects;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{Entries, Entry, EntryFault, Requests, push_encoded_effects};
+use kevy_proto::resp::Args;
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+const BLOCK: &[u8] = b"BLOCK";
+/// How the encoding of such a request begins.
+const PREFIX: &[u8] = b"\x06\x05BLOCK";
+/// Fewer effects gain nothing, and more would hold a shard up for too long.
+const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
+/// The padding keeps a block within this ratio. That bounds the memory and the time that a reader spends on one piece of its input.
+const MOST_RATIO: usize = 16;
+/// Zstandard's fastest level that also encodes the literals.
+const LEVEL: i32 = 1;
+
+/// Turns the effects of one store into blocks.
+pub struct Compressor {
+    context: zstd::bulk::Compressor<'static>,
+    entry: BytesMut,
+    data: Vec<u8>,
+}
+
+impl Compressor {
+    /// Returns `None` without memory.
+    pub fn new() -> Option<Self> {
+        Some(Self {
+            context: zstd::bulk::Compressor::new(LEVEL).ok()?,
+            entry: BytesMut::new(),
+            data: Vec::new(),
+        })
+    }
+
+    /// Replaces `effects` by one block, if that is worthwhile. They rebuild keys of `store`, which is one of `stores`.
+    pub fn compress(&mut self, effects: &mut Effects, store: ShardId, stores: u16) {
+        if !ENTRY_BYTES.contains(&effects.encoded().bytes().len()) {
+            return;
+        }
+        self.entry.clear();
+        push_encoded_effects(&mut self.entry, &effects.encoded());
+        self.data.clear();
+        self.data
+            .reserve(zstd::zstd_safe::compress_bound(self.entry.len()));
+        let length = self.entry.len();
+        if !ENTRY_BYTES.contains(&length)
+            || self
+                .context
+                .compress_to_buffer(&self.entry, &mut self.data)
+                .is_err()
+        {
+            return;
+        }
+        let padding = vec![0; length.div_ceil(MOST_RATIO).saturating_sub(self.data.len())];
+        let [store, stores, length] =
+            [store.index(), stores.into(), length].map(|number| number.to_string());
+        effects.clear();
+        effects.set_database(0);
+        effects.emit(&[
+            BLOCK,
+            store.as_bytes(),
+            stores.as_bytes(),
+            length.as_bytes(),
+            &self.data,
+            &padding,
+        ]);
+    }
+}
+
+impl fmt::Debug for Compressor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compressor").finish_non_exhaustive()
+    }
+}
+
+pub(crate) struct Block<'a> {
+    store: u16,
+    stores: u16,
+    length: usize,
+    data: &'a [u8],
+}
+
+pub(crate) fn number<T: FromStr>(word: &[u8]) -> Option<T> {
+    str::from_utf8(word).ok()?.parse().ok()
+}
+
+impl<'a> Block<'a> {
+    /// Returns `None` for any other effect, and for a block that breaks the limits.
+    #[inline]
+    pub(crate) fn parse(effect: Args<'a>) -> Option<Self> {
+        if effect.len() != 6 || effect.at(0) != BLOCK {
+            return None;
+        }
+        let block = Self {
+            store: number(effect.at(1))?,
+            stores: number(effect.at(2))?,
+            length: number(effect.at(3))?,
+            data: effect.at(4),
+        };
+        let most_bytes = (block.data.len() + effect.at(5).len()) * MOST_RATIO;
+        (block.store < block.stores && block.length <= most_bytes.min(*ENTRY_BYTES.end()))
+            .then_some(block)
+    }
+
+    /// If the entry of `requests` is a block, returns what `read` makes of it.
+    pub(crate) fn read<T>(
+        requests: &Requests<'_>,
+        mut read: impl FnMut(&Block<'_>) -> T,
+    ) -> Option<Result<T, EntryFault>> {
+        let mut result = None;
+        if requests.len() == 1 && requests.bytes().starts_with(PREFIX) {
+            requests.for_each(|effect| {
+                result = Some(
+                    Block::parse(effect)
+                        .map(|block| read(&block))
+                        .ok_or(EntryFault::Malformed),
+                )
+            });
+        }
+        result
+    }
+
+    /// The store of its keys, unless they have to be sorted anew for so many `stores`.
+    pub(crate) fn store_among(&self, stores: u16) -> Option<ShardId> {
+        (self.stores == stores).then_some(ShardId(self.store))
+    }
+
+    /// How much longer its effects are.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.length
+            .saturating_sub(self.data.len().max(self.length / MOST_RATIO)) as u64
+    }
+
+    /// Hands its effects to `take`.
+    pub(crate) fn expand<T>(&self, take: impl FnOnce(Requests<'_>) -> T) -> Result<T, EntryFault> {
+        let entry =
+            zstd::bulk::decompress(self.data, self.length).map_err(|_| EntryFault::Malformed)?;
+        let mut entries = Entries::of(&entry);
+        match (entries.next(), entries.next()) {
+            (Some(Ok(Entry::Effects(requests))), None) if entry.len() == self.length => {
+                Ok(take(requests))
+            }
+            _ => Err(EntryFault::Malformed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kevy_engine::Keyspace;
+    use kevy_proto::time::Now;
+
+    fn block() -> Effects {
+        let mut effects = Effects::on();
+        effects.set_database(3);
+        effects.emit(&[b"SET", b"k", &vec![0; 100_000]]);
+        Compressor::new()
+            .unwrap()
+            .compress(&mut effects, ShardId(1), 2);
+        effects
+    }
+
+    #[test]
+    fn a_block_rebuilds_its_keys_and_is_padded_to_the_largest_ratio() {
+        let (effects, mut keyspace) = (block(), Keyspace::new(0));
+        assert!((6250..6300).contains(&effects.encoded().bytes().len()));
+        assert_eq!(
+            crate::replay(&mut keyspace, Now::default(), &effects.encoded()),
+            Ok(())
+        );
+        assert_eq!(keyspace.entries_of(3).count(), 1);
+    }
+
+    #[test]
+    fn a_block_with_a_wrong_word_is_refused() {
+        let effects = block();
+        for (at, wrong) in [
+            (1, "2"),
+            (3, "99999"),
+            (3, "99999999999999"),
+            (4, "not a frame, although it is long enough for one"),
+            (5, ""),
+        ] {
+            let mut words: Vec<_> = effects.iter().next().unwrap().iter().collect();
+            words[at] = wrong.as_bytes();
+            let mut damaged = Effects::on();
+            damaged.emit(&words);
+            assert!(
+                crate::replay(&mut Keyspace::new(0), Now::default(), &damaged.encoded()).is_err(),
+                "{wrong}"
+            );
+        }
+    }
+}

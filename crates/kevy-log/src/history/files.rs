@@ -1,0 +1,251 @@
+//! The names of the files, and which of them there are.
+
+use super::reader::FrameReader;
+use super::{Stamp, track};
+use crate::directory::{files, list, perform};
+use crate::rollback::read_checkpoint;
+use crate::texts::{read_manifest, read_text};
+use crate::{DirectoryFault, Disk, DiskAction, LAYOUT_FILE, Layout, SnapshotWriter, read_layout};
+use bytes::Bytes;
+use kevy_proto::ids::ShardId;
+use kevy_proto::log::{FileKind, SegmentHeader};
+use std::{fmt, io};
+
+/// A file goes through these in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Form {
+    /// The journal or the backlog needs it.
+    Live,
+    /// Only the history does.
+    Kept,
+    /// The same as one Zstandard frame. Snapshots are compressed within, and never get here.
+    Compressed,
+}
+
+/// The name of a snapshot or a segment. Names sort in the order in which the files are replayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    /// That of the layout.
+    pub generation: u64,
+    /// That of the snapshot or the segment.
+    pub number: u64,
+    /// Which of the two it is.
+    pub is_segment: bool,
+    /// What its suffix says.
+    pub form: Form,
+}
+
+impl Name {
+    pub(crate) fn snapshot(generation: u64, number: u64) -> Self {
+        Self {
+            generation,
+            number,
+            is_segment: false,
+            form: Form::Live,
+        }
+    }
+
+    pub(crate) fn segment(generation: u64, number: u64) -> Self {
+        Self {
+            is_segment: true,
+            ..Self::snapshot(generation, number)
+        }
+    }
+
+    /// Returns `None` for any other file.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (generation, rest) = text.split_once(".shard-0.")?;
+        let (number, kind) = rest.split_once('.')?;
+        let name = Self {
+            is_segment: kind.starts_with("log"),
+            ..Self::snapshot(generation.parse().ok()?, number.parse().ok()?)
+        };
+        name.forms().find(|name| name.to_string() == text)
+    }
+
+    /// The same file in another form.
+    #[must_use]
+    pub fn with(self, form: Form) -> Self {
+        Self { form, ..self }
+    }
+
+    /// This name, and those that the file may have got since.
+    pub(super) fn forms(self) -> impl Iterator<Item = Self> {
+        let later = [Form::Live, Form::Kept, Form::Compressed]
+            .into_iter()
+            .filter(move |form| *form >= self.form);
+        later.map(move |form| self.with(form))
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_segment { "log" } else { "snapshot" };
+        let suffix = match self.form {
+            Form::Live => "",
+            Form::Kept => ".kept",
+            Form::Compressed => ".zst",
+        };
+        write!(
+            f,
+            "{}.shard-0.{}.{kind}{suffix}",
+            self.generation, self.number
+        )
+    }
+}
+
+/// Whether only the history needs the file of this name.
+pub fn is_kept(name: &str) -> bool {
+    Name::parse(name).is_some_and(|name| name.form != Form::Live)
+}
+
+/// The snapshots and segments of a data directory, or of a [track](super::Track).
+#[derive(Clone, Debug)]
+pub struct Listing {
+    /// In order, each in one form.
+    pub names: Vec<Name>,
+    /// The first segment begins without keys.
+    pub(super) begins_empty: bool,
+    /// Nothing was logged up to this time that lies behind this position.
+    pub(super) complete_until: (u64, u64),
+}
+
+impl Listing {
+    /// Lists the files, also while a server works on them.
+    ///
+    /// # Errors
+    /// If the layout or the manifest cannot be read.
+    pub async fn read(disk: &mut impl Disk) -> Result<Self, DirectoryFault> {
+        let (mut live, mut complete_until) = (None, (u64::MAX, 0));
+        if read_text(disk, LAYOUT_FILE).await?.is_none() {
+            complete_until = track::read_progress(disk).await?;
+        } else if let Some(layout) = read_layout(disk).await? {
+            if layout.shards != 1 {
+                let why = "an earlier release wrote this directory, and its logs have no times";
+                return Err(DirectoryFault::Disk(
+                    LAYOUT_FILE.into(),
+                    io::Error::other(why).into(),
+                ));
+            }
+            live = Some((layout, read_manifest(disk, layout, ShardId(0)).await?));
+        }
+        // One listing can miss a file that is renamed meanwhile.
+        let mut all = [list(disk).await?, list(disk).await?].concat();
+        // The files of the manifest count even if they are missing, or the log would seem to end earlier.
+        all.extend(
+            live.iter()
+                .flat_map(|(layout, manifest)| files(*layout).named_by(manifest)),
+        );
+        let mut names: Vec<_> = all.iter().filter_map(|name| Name::parse(name)).collect();
+        if let Some((layout, manifest)) = live {
+            let last = |name: &Name| {
+                if name.is_segment {
+                    manifest.segments.1
+                } else {
+                    manifest.segments.0
+                }
+            };
+            names.retain(|name| name.generation == layout.generation && name.number <= last(name));
+        }
+        names.sort_unstable();
+        names.dedup_by_key(|name| name.with(Form::Live));
+        Ok(Self {
+            names,
+            begins_empty: live.is_some_and(|(_, manifest)| manifest.snapshot.is_none()),
+            complete_until,
+        })
+    }
+
+    /// Nothing is known of the time behind the last frame, as in a copy that was set aside.
+    pub fn end_with_last_frame(&mut self) {
+        self.complete_until = (0, 0);
+    }
+
+    /// When its first state was, and the time up to which it is known to be complete. Only the first frames are read.
+    pub async fn bounds(&self, disk: &mut impl Disk) -> (u64, u64) {
+        (self.stamp_at(disk, 0).await.time, self.complete_until.0)
+    }
+
+    /// The stamp of the file at `index`. Without one, the time is that of the next frame that has any.
+    pub(super) async fn stamp_at(&self, disk: &mut impl Disk, index: usize) -> Stamp {
+        for (at, name) in self.names.iter().enumerate().skip(index) {
+            let Ok(mut reader) = FrameReader::open(disk, *name).await else {
+                continue;
+            };
+            match reader.stamp(disk).await {
+                Ok(stamp) if stamp.time > 0 => {
+                    return Stamp {
+                        continues: stamp.continues && at == index,
+                        ..stamp
+                    };
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Stamp::default()
+    }
+}
+
+/// A snapshot without keys, at the beginning of the log.
+pub(crate) fn empty_snapshot() -> Bytes {
+    let header = SegmentHeader {
+        kind: FileKind::Snapshot,
+        shard: ShardId(0),
+        shards: 1,
+        segment: 1,
+        position: 0,
+        run: 0,
+    };
+    let (mut writer, mut file) = (
+        SnapshotWriter::new("".into(), &header, &[], false, None),
+        Vec::new(),
+    );
+    writer.complete(0);
+    while let Some(DiskAction::Write { bytes, .. }) = writer.poll_action() {
+        file.extend_from_slice(&bytes);
+        writer.handle_done();
+    }
+    file.into()
+}
+
+/// Keeps the files that the last run has superseded and not renamed. Opening the directory would remove them.
+///
+/// # Errors
+/// As the file system says.
+pub async fn adopt_superseded(disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+    let Some(layout @ Layout { shards: 1, .. }) = read_layout(disk).await? else {
+        return Ok(());
+    };
+    let (manifest, names) = (
+        read_manifest(disk, layout, ShardId(0)).await?,
+        list(disk).await?,
+    );
+    // An interrupted full sync still needs its old files, to roll back or to set them aside.
+    if !read_checkpoint(disk, layout).await?.is_empty()
+        || names
+            .iter()
+            .any(|name| crate::aside::parse_commit(name).is_some())
+    {
+        return Ok(());
+    }
+    let backlog = crate::backlog::file::kept_files(disk, files(layout), &manifest).await;
+    for name in names
+        .iter()
+        .filter(|name| !backlog.contains(name))
+        .filter_map(|name| Name::parse(name))
+    {
+        if (name.generation, name.form) == (layout.generation, Form::Live)
+            && name.number < manifest.segments.0
+        {
+            perform(
+                disk,
+                &name.to_string(),
+                DiskAction::Rename {
+                    to: name.with(Form::Kept).to_string(),
+                },
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,23 @@
+//! The history: snapshots and segments that were superseded, and from which an earlier state can be rebuilt (docs/RECOVERY.md).
+//!
+//! Snapshot n is the state at the start of segment n, and every frame has its time. The journal renames superseded files. The host
+//! compresses them, and [trims](Archive::trim) them on a thread of its own. No start depends on any of them.
+//!
+//! These items are internal to kevy, and may change.
+
+mod files;
+mod reader;
+mod restore;
+mod retention;
+#[cfg(test)]
+mod tests;
+mod timeline;
+mod track;
+
+pub use crate::stamp::Stamp;
+pub(crate) use files::empty_snapshot;
+pub use files::{Form, Listing, Name, adopt_superseded, is_kept};
+pub use restore::{State, restore, verify_snapshots};
+pub use retention::{Archive, Limits, Summary};
+pub use timeline::{Cut, Moment, Timeline, Visit};
+pub use track::{Followed, Head, Track};

@@ -1,0 +1,261 @@
+//! Reads the frames of one file, in whatever form it has, also if it gets another meanwhile.
+
+use super::{Form, Name, Stamp};
+use crate::pieces::Joiner;
+use crate::{
+    DirectoryFault, Disk, DiskAction, DiskFault, FRAME_BYTES, LoadFault, LoadReason, PIECE_BYTES,
+};
+use bytes::{Buf, Bytes, BytesMut};
+use kevy_proto::log::{
+    FRAME_HEADER_BYTES, Frame, FrameFault, SEGMENT_HEADER_BYTES, SegmentHeader, Verdict,
+    decode_frame, judge_fault,
+};
+use std::io::ErrorKind;
+use zstd::stream::raw::{DParameter, Decoder, Operation};
+
+/// The first read is this short, for those who want only the first frame.
+const FIRST_PIECE_BYTES: usize = 4096;
+/// No more is read in search of the end of a frame.
+const MOST_BUFFERED_BYTES: usize = 2 * FRAME_BYTES;
+/// A compressed file may ask for a window of 8 MiB.
+const MOST_WINDOW_LOG: u32 = 23;
+/// The first format whose frames have times, and where a header names its format.
+const TIMED_FORMAT: (u8, usize) = (5, 8);
+
+pub(super) struct FrameReader {
+    input: Input,
+    pub(super) header: SegmentHeader,
+    has_times: bool,
+    /// Where the next frame begins in the log.
+    pub(super) position: u64,
+    /// The length of the last frame, which is still in the buffer.
+    lent: usize,
+    /// A crash may have torn the file, or it is being written.
+    pub(super) may_be_torn: bool,
+}
+
+/// The bytes of a file as they were before any compression.
+struct Input {
+    name: Name,
+    bytes: BytesMut,
+    /// The offset behind `bytes`.
+    end: u64,
+    piece_bytes: usize,
+    expansion: Option<Expansion>,
+}
+
+struct Expansion {
+    decoder: Decoder<'static>,
+    unread: Bytes,
+    /// How much was read of the file, and what that has expanded to.
+    read_bytes: u64,
+    expanded_bytes: u64,
+    is_complete: bool,
+}
+
+fn damage(what: impl std::fmt::Display) -> DiskFault {
+    DiskFault {
+        kind: ErrorKind::InvalidData,
+        message: format!("its compressed data is damaged: {what}"),
+    }
+}
+
+impl Expansion {
+    fn new() -> std::io::Result<Self> {
+        let mut decoder = Decoder::new()?;
+        decoder.set_parameter(DParameter::WindowLogMax(MOST_WINDOW_LOG))?;
+        Ok(Self {
+            decoder,
+            unread: Bytes::new(),
+            read_bytes: 0,
+            expanded_bytes: 0,
+            is_complete: false,
+        })
+    }
+
+    /// Up to `length` bytes from `offset` on; none at the end.
+    async fn read(
+        &mut self,
+        disk: &mut impl Disk,
+        file: &str,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes, DiskFault> {
+        let mut out = vec![0; length];
+        while !self.is_complete {
+            if self.unread.is_empty() {
+                self.unread = disk
+                    .perform(
+                        file,
+                        DiskAction::Read {
+                            offset: self.read_bytes,
+                            length,
+                        },
+                    )
+                    .await?;
+                self.read_bytes += self.unread.len() as u64;
+            }
+            let status = self
+                .decoder
+                .run_on_buffers(&self.unread, &mut out)
+                .map_err(damage)?;
+            if status.bytes_read + status.bytes_written == 0 {
+                return Err(damage("it is truncated"));
+            }
+            self.unread.advance(status.bytes_read);
+            self.expanded_bytes += status.bytes_written as u64;
+            self.is_complete = status.remaining == 0;
+            if self.expanded_bytes > offset {
+                return Ok(Bytes::from(out).slice(
+                    status.bytes_written - (self.expanded_bytes - offset) as usize
+                        ..status.bytes_written,
+                ));
+            }
+        }
+        Ok(Bytes::new())
+    }
+}
+
+impl Input {
+    /// Returns whether there were more bytes.
+    async fn fill(&mut self, disk: &mut impl Disk) -> Result<bool, DirectoryFault> {
+        for name in self.name.forms() {
+            match self.read(disk, name).await {
+                Ok(piece) => {
+                    self.bytes.extend_from_slice(&piece);
+                    (self.name, self.end, self.piece_bytes) =
+                        (name, self.end + piece.len() as u64, PIECE_BYTES);
+                    return Ok(!piece.is_empty());
+                }
+                Err(fault) if fault.kind == ErrorKind::NotFound => {}
+                Err(fault) => return Err(DirectoryFault::Disk(name.to_string(), fault)),
+            }
+        }
+        Err(DirectoryFault::Missing(self.name.to_string()))
+    }
+
+    async fn read(&mut self, disk: &mut impl Disk, name: Name) -> Result<Bytes, DiskFault> {
+        let (file, offset, length) = (name.to_string(), self.end, self.piece_bytes);
+        if name.form != Form::Compressed {
+            return disk
+                .perform(&file, DiskAction::Read { offset, length })
+                .await;
+        }
+        let expansion = match &mut self.expansion {
+            Some(expansion) => expansion,
+            none => none.insert(Expansion::new()?),
+        };
+        expansion.read(disk, &file, offset, length).await
+    }
+
+    fn fault(&self, reason: LoadReason) -> DirectoryFault {
+        DirectoryFault::Load(LoadFault {
+            file: self.name.to_string().into(),
+            offset: self.end - self.bytes.len() as u64,
+            reason,
+        })
+    }
+}
+
+impl FrameReader {
+    pub(super) async fn open(disk: &mut impl Disk, name: Name) -> Result<Self, DirectoryFault> {
+        let mut input = Input {
+            name,
+            bytes: BytesMut::new(),
+            end: 0,
+            piece_bytes: FIRST_PIECE_BYTES,
+            expansion: None,
+        };
+        while input.bytes.len() < SEGMENT_HEADER_BYTES && input.fill(disk).await? {}
+        let header = SegmentHeader::decode(&input.bytes)
+            .map_err(|fault| input.fault(LoadReason::Header(fault)))?;
+        if header.position.max(header.segment) > u64::MAX / 2 {
+            return Err(input.fault(LoadReason::Misplaced("no log is that long".into())));
+        }
+        let has_times = input.bytes[TIMED_FORMAT.1] >= TIMED_FORMAT.0;
+        Ok(Self {
+            input,
+            header,
+            has_times,
+            position: header.position,
+            lent: SEGMENT_HEADER_BYTES,
+            may_be_torn: false,
+        })
+    }
+
+    /// Skips to a later frame.
+    pub(super) fn seek(&mut self, position: u64) {
+        let skipped =
+            std::mem::take(&mut self.lent) as u64 + position.saturating_sub(self.position);
+        let buffered = skipped.min(self.input.bytes.len() as u64);
+        self.input.bytes.advance(buffered as usize);
+        (self.input.end, self.position) = (
+            self.input.end + skipped - buffered,
+            self.position.max(position),
+        );
+    }
+
+    /// The next frame. Its `epoch` is its time, or 0 if it has none.
+    pub(super) async fn next(
+        &mut self,
+        disk: &mut impl Disk,
+    ) -> Result<Option<Frame<'_>>, DirectoryFault> {
+        self.input.bytes.advance(std::mem::take(&mut self.lent));
+        loop {
+            let fault = match decode_frame(&self.input.bytes, self.position) {
+                Ok(frame) => {
+                    let Frame {
+                        position,
+                        synced,
+                        epoch,
+                        ..
+                    } = frame;
+                    self.lent = frame.len_bytes();
+                    self.position += self.lent as u64;
+                    let entries = &self.input.bytes[FRAME_HEADER_BYTES..self.lent];
+                    return Ok(Some(Frame {
+                        position,
+                        synced: synced.min(position),
+                        epoch: epoch * u64::from(self.has_times),
+                        entries,
+                    }));
+                }
+                Err(fault) => fault,
+            };
+            // Only the frames behind a fault tell a torn tail from damage.
+            let needs_more = (fault == FrameFault::Short || self.may_be_torn)
+                && self.input.bytes.len() < MOST_BUFFERED_BYTES;
+            if needs_more && self.input.fill(disk).await? {
+                continue;
+            }
+            let is_end = self.input.bytes.is_empty()
+                || (self.may_be_torn
+                    && judge_fault(&self.input.bytes, self.position) == Verdict::TornTail);
+            return if is_end {
+                Ok(None)
+            } else {
+                Err(self.fault(LoadReason::Damaged(fault)))
+            };
+        }
+    }
+
+    /// Reads the first frame for the stamp of a snapshot, or for the time of a segment.
+    pub(super) async fn stamp(&mut self, disk: &mut impl Disk) -> Result<Stamp, DirectoryFault> {
+        let Some(frame) = self.next(disk).await? else {
+            return Ok(Stamp::default());
+        };
+        let (mut joiner, time) = (Joiner::default(), frame.epoch);
+        joiner
+            .read(frame.entries, |_| Ok(()))
+            .map_err(|fault| self.fault(LoadReason::Entry(fault)))?;
+        Ok(joiner.stamp.unwrap_or(Stamp {
+            time,
+            ..Stamp::default()
+        }))
+    }
+
+    /// Names the file, and the offset of the last frame.
+    pub(super) fn fault(&self, reason: LoadReason) -> DirectoryFault {
+        self.input.fault(reason)
+    }
+}

@@ -1,0 +1,176 @@
+//! Rebuilds the state at a cut.
+
+use super::reader::FrameReader;
+use super::{Cut, Listing, Name};
+use crate::counting::Counting;
+use crate::notes::Notes;
+use crate::pieces::Joiner;
+use crate::replay::replay_selected;
+use crate::{DirectoryFault, Disk, LoadReason, Opener, changes_libraries};
+use kevy_engine::Keyspace;
+use kevy_engine::keyspace::ExpiryMode;
+use kevy_proto::domain::Copies;
+use kevy_proto::log::{Entry, Item, Requests};
+use kevy_proto::replication::Position;
+use kevy_proto::resp::RequestBuffer;
+use kevy_proto::time::Now;
+
+/// What a server had at some moment.
+#[derive(Debug, Default)]
+pub struct State {
+    /// The keys, with those that have expired since.
+    pub keyspace: Option<Keyspace>,
+    /// The requests that make the function libraries.
+    pub libraries: Vec<RequestBuffer>,
+    now: Now,
+    counting: Counting,
+    notes: Notes,
+    /// The run that wrote the last file.
+    run: u64,
+    /// How many keys the snapshot says that it has.
+    said_keys: Option<u64>,
+    /// The first request that could not be applied.
+    failed: Option<String>,
+}
+
+/// Replays the files of `cut`. Without an `opener` it finds only the positions, and no keys.
+///
+/// # Errors
+/// If a file is damaged or gone, and no earlier snapshot leads there either.
+pub async fn restore(
+    disk: &mut impl Disk,
+    cut: &Cut,
+    opener: Option<&Opener>,
+) -> Result<State, DirectoryFault> {
+    let mut end = cut.files.len();
+    loop {
+        let base = cut.files[..end]
+            .iter()
+            .rposition(|name| !name.is_segment)
+            .unwrap_or(0);
+        let (mut state, mut joiner) = (State::default(), Joiner::default());
+        if let Some(opener) = opener {
+            state
+                .keyspace
+                .insert(Keyspace::new(opener.seed))
+                .set_expiry_mode(ExpiryMode::Ignore);
+            state.now = opener.now;
+        }
+        match state
+            .read_file(disk, cut.files[base], cut.before, &mut joiner)
+            .await
+        {
+            Err(_) if base > 0 => {
+                end = base;
+                continue;
+            }
+            read => read?,
+        }
+        for name in cut.files[base + 1..].iter().filter(|name| name.is_segment) {
+            state
+                .read_file(disk, *name, cut.before, &mut joiner)
+                .await?;
+        }
+        return Ok(state);
+    }
+}
+
+/// Reads every snapshot to its end, and returns what is wrong with them.
+pub async fn verify_snapshots(disk: &mut impl Disk, listing: &Listing) -> Vec<DirectoryFault> {
+    let mut faults = Vec::new();
+    for name in listing.names.iter().filter(|name| !name.is_segment) {
+        faults.extend(
+            State::default()
+                .read_file(disk, *name, 0, &mut Joiner::default())
+                .await
+                .err(),
+        );
+    }
+    faults
+}
+
+impl State {
+    /// Its place in the replication stream, if it has one.
+    pub fn position(&self) -> Option<&Position> {
+        self.counting.position()
+    }
+
+    /// What it has of each scope, if it is that of a member with scopes.
+    pub fn copies(&self) -> Option<&Copies> {
+        self.notes.copies.as_ref()
+    }
+
+    /// Applies a whole snapshot, or the entries of a segment that lie `before` a position.
+    async fn read_file(
+        &mut self,
+        disk: &mut impl Disk,
+        name: Name,
+        before: u64,
+        joiner: &mut Joiner,
+    ) -> Result<(), DirectoryFault> {
+        let (mut reader, before) = (
+            FrameReader::open(disk, name).await?,
+            if name.is_segment { before } else { u64::MAX },
+        );
+        if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
+            // A crash may have taken the entry of the last note.
+            self.notes.pending = None;
+        }
+        while reader.position < before
+            && let Some(frame) = reader.next(disk).await?
+        {
+            let mut position = frame.position;
+            let read = joiner.read_items(frame.entries, |item| {
+                if position < before {
+                    position += u64::from(self.take(item, name.is_segment));
+                }
+                Ok(())
+            });
+            read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
+            if let Some(request) = self.failed.take() {
+                return Err(DirectoryFault::Request(name.to_string(), request));
+            }
+        }
+        match (
+            self.said_keys,
+            self.keyspace.as_ref().map(|keys| keys.len() as u64),
+        ) {
+            _ if name.is_segment => Ok(()),
+            (None, _) => Err(reader.fault(LoadReason::Incomplete)),
+            (Some(said), Some(found)) if said != found => {
+                Err(reader.fault(LoadReason::Keys { said, found }))
+            }
+            (Some(_), _) => Ok(()),
+        }
+    }
+
+    /// Returns whether the item has effects.
+    fn take(&mut self, item: Item<'_>, in_log: bool) -> bool {
+        match item {
+            Item::Note(note) => self.notes.take_note(note),
+            Item::Entry(Entry::Position(position)) => self.counting.restart(&position),
+            Item::Entry(Entry::SnapshotEnd { keys }) => self.said_keys = Some(keys),
+            Item::Entry(Entry::Effects(requests) | Entry::Part(_, requests)) => {
+                if in_log {
+                    self.counting.count(true, false, false);
+                    self.notes.count_entry();
+                }
+                self.apply(&requests);
+                return true;
+            }
+            Item::Entry(_) => {}
+        }
+        false
+    }
+
+    fn apply(&mut self, requests: &Requests<'_>) {
+        if let Some(keyspace) = self.keyspace.as_mut().filter(|_| self.failed.is_none()) {
+            let applied = replay_selected(keyspace, self.now, requests, |effect| {
+                self.libraries
+                    .extend(changes_libraries(effect).then(|| RequestBuffer::from_args(effect)));
+                !changes_libraries(effect)
+            });
+            self.failed = applied.err();
+        }
+    }
+}

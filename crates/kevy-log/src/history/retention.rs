@@ -1,0 +1,282 @@
+//! Decides which files of the history go. It shrinks from one snapshot to the next, because a segment is of no use without one.
+
+use super::{Form, Listing, Name, Stamp};
+use crate::directory::perform;
+use crate::{DirectoryFault, Disk, DiskAction, SEGMENT_BYTES};
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The least that a history without a configured size may take.
+const LEAST_BYTES: u64 = 1 << 30;
+/// Each start and each snapshot begins a segment, however little was written.
+const MOST_FILES: usize = 10_000;
+/// Snapshots are thinned out until they divide the time and the size into about so many steps.
+const STEPS: u64 = 4;
+
+/// The settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// How far back the history reaches; 0 turns it off.
+    pub seconds: u64,
+    /// Its largest size; 0 makes that depend on the data.
+    pub bytes: u64,
+}
+
+/// What the last trimming has left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    /// The earliest time that can be restored, in Unix milliseconds; 0 if it is not known yet.
+    pub oldest_time: u64,
+    /// The number of the snapshot of that time; 0 if there is none.
+    pub oldest_snapshot: u64,
+    /// The size of the files that only the history needs.
+    pub bytes: u64,
+}
+
+/// What a journal shares with the host that trims its history.
+pub struct Archive {
+    shared: Mutex<Shared>,
+    wake: Box<dyn Fn() + Send + Sync>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// Set while the node has a log. Without one, the directory need not be its own.
+    limits: Option<Limits>,
+    needs_room: bool,
+    summary: Summary,
+}
+
+/// A file, with its size and its stamp if it is a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct File {
+    pub(super) name: Name,
+    pub(super) bytes: u64,
+    pub(super) stamp: Option<Stamp>,
+}
+
+impl Archive {
+    /// `wake` is called when [`Archive::trim`] is due. That is also due now and then while the history has files.
+    pub fn new(wake: impl Fn() + Send + Sync + 'static) -> Self {
+        Self {
+            shared: Mutex::default(),
+            wake: Box::new(wake),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks the host to trim.
+    pub fn wake(&self) {
+        (self.wake)();
+    }
+
+    /// Takes the settings, or `None` once the log is switched off.
+    pub fn set_limits(&self, limits: Option<Limits>) {
+        let before = std::mem::replace(&mut self.lock().limits, limits);
+        if before != limits {
+            self.wake();
+        }
+    }
+
+    /// How far back the history reaches.
+    pub fn summary(&self) -> Summary {
+        self.lock().summary
+    }
+
+    pub(crate) fn takes_files(&self) -> bool {
+        let shared = self.lock();
+        !shared.needs_room && shared.limits.is_some_and(|limits| limits.seconds > 0)
+    }
+
+    /// The disk is full. Returns whether that is news, and the history has anything to give.
+    pub(crate) fn ask_for_room(&self) -> bool {
+        let is_news = !std::mem::replace(&mut self.lock().needs_room, true);
+        self.wake();
+        is_news && self.summary().bytes > 0
+    }
+
+    /// Removes the files beyond the limits at the Unix millisecond `now`. Returns the segments that are still to be compressed.
+    ///
+    /// # Errors
+    /// As the file system says.
+    pub async fn trim(
+        &self,
+        disk: &mut impl Disk,
+        size_of: impl Fn(&str) -> u64,
+        free_bytes: u64,
+        now: u64,
+    ) -> Result<Vec<Name>, DirectoryFault> {
+        let Shared {
+            limits: Some(limits),
+            needs_room,
+            ..
+        } = *self.lock()
+        else {
+            return Ok(Vec::new());
+        };
+        let (listing, mut files) = (Listing::read(disk).await?, Vec::new());
+        for (index, &name) in listing.names.iter().enumerate() {
+            let is_base = !name.is_segment || (index == 0 && listing.begins_empty);
+            let stamp = if is_base {
+                Some(listing.stamp_at(disk, index).await)
+            } else {
+                None
+            };
+            files.push(File {
+                name,
+                bytes: size_of(&name.to_string()),
+                stamp,
+            });
+        }
+        let kept = select(
+            &files,
+            if needs_room {
+                Limits::default()
+            } else {
+                limits
+            },
+            free_bytes,
+            now,
+        );
+        let bytes = history_bytes(&kept);
+        if bytes < history_bytes(&select(&files, limits, u64::MAX, now)) {
+            tracing::warn!(
+                "The disk is nearly full: removing old files of the history, so that `kevy restore` cannot go as far back. Free some space"
+            );
+        }
+        // The oldest go first, so that a snapshot that has replaced the keys is never missed between two segments.
+        let is_surplus = |name: &&Name| {
+            name.form != Form::Live && kept.binary_search_by_key(*name, |file| file.name).is_err()
+        };
+        for name in listing
+            .names
+            .iter()
+            .filter(is_surplus)
+            .flat_map(|name| name.forms())
+        {
+            perform(disk, &name.to_string(), DiskAction::Remove).await?;
+        }
+        let mut shared = self.lock();
+        shared.needs_room &= !needs_room;
+        shared.summary = Summary {
+            oldest_time: kept
+                .first()
+                .and_then(|file| file.stamp)
+                .map_or(0, |stamp| stamp.time),
+            oldest_snapshot: kept
+                .iter()
+                .find(|file| !file.name.is_segment)
+                .map_or(0, |file| file.name.number),
+            bytes,
+        };
+        Ok(kept
+            .iter()
+            .map(|file| file.name)
+            .filter(|name| awaits_compression(*name))
+            .collect())
+    }
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.shared.fmt(f)
+    }
+}
+
+fn awaits_compression(name: Name) -> bool {
+    name.is_segment && name.form == Form::Kept
+}
+
+fn bytes_where(files: &[File], counts: impl Fn(Name) -> bool) -> u64 {
+    files
+        .iter()
+        .filter(|file| counts(file.name))
+        .map(|file| file.bytes)
+        .sum()
+}
+
+fn history_bytes(files: &[File]) -> u64 {
+    bytes_where(files, |name| name.form != Form::Live)
+}
+
+/// The files that stay.
+pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) -> Vec<File> {
+    let Some((live, live_stamp)) = all.iter().rev().find_map(|file| Some((file, file.stamp?)))
+    else {
+        return all.to_vec();
+    };
+    // The data counts as large as it has been. Otherwise a mistaken flush would shrink the history that can undo it.
+    let peak_bytes = all
+        .iter()
+        .filter_map(|file| Some(file.stamp?.data_bytes))
+        .max()
+        .unwrap_or(0);
+    let most_bytes = match limits.bytes {
+        0 => LEAST_BYTES.max(peak_bytes.saturating_add(peak_bytes - live_stamp.data_bytes)),
+        bytes => bytes,
+    };
+    let window_ms = limits.seconds.saturating_mul(1000);
+    // The disk must keep room for the next snapshot, and for the segments until the next trimming.
+    let room_bytes = free_bytes
+        .saturating_add(history_bytes(all))
+        .saturating_sub(2 * (live.bytes + SEGMENT_BYTES));
+    let fits = |files: &[File]| {
+        // The log that a snapshot has just superseded is about to shrink.
+        let pending_bytes = bytes_where(files, awaits_compression).min(peak_bytes);
+        let next_time = files[1..]
+            .iter()
+            .find_map(|file| file.stamp)
+            .map_or(u64::MAX, |stamp| stamp.time);
+        limits.seconds > 0
+            && next_time > now.saturating_sub(window_ms)
+            && files.len() <= MOST_FILES
+            && history_bytes(files) <= room_bytes.min(most_bytes.saturating_add(pending_bytes))
+    };
+    let mut files = thin(all, window_ms / STEPS, most_bytes / STEPS);
+    let first = (0..files.len()).find(|at| {
+        files[*at].name == live.name || (files[*at].stamp.is_some() && fits(&files[*at..]))
+    });
+    files.split_off(first.expect("the live snapshot stays"))
+}
+
+/// Leaves out each snapshot that the log before it can replace, as long as its neighbours are within a step of each other.
+fn thin(all: &[File], step_ms: u64, step_bytes: u64) -> Vec<File> {
+    let bases: Vec<_> = all
+        .iter()
+        .enumerate()
+        .filter_map(|(at, file)| Some((at, file.stamp?)))
+        .collect();
+    let (mut before, mut needless) = (bases[0], Vec::new());
+    for pair in bases[1..].windows(2) {
+        let ((at, stamp), after) = (pair[0], pair[1]);
+        let segments = all[before.0..at]
+            .iter()
+            .filter(|file| file.name.is_segment)
+            .count() as u64;
+        let is_reached = stamp.continues
+            && before.1.time > 0
+            && segments == all[at].name.number - all[before.0].name.number;
+        let is_near = after.1.time.abs_diff(before.1.time) <= step_ms
+            && bytes_where(&all[before.0..after.0], |name| name.is_segment) <= step_bytes;
+        // The size of large data must not be forgotten.
+        let is_peak = stamp.data_bytes / 2
+            > before
+                .1
+                .data_bytes
+                .max(after.1.data_bytes)
+                .max(LEAST_BYTES / 4);
+        if is_reached && is_near && !is_peak {
+            needless.push(at);
+        } else {
+            before = (at, stamp);
+        }
+    }
+    all.iter()
+        .enumerate()
+        .filter(|(at, _)| !needless.contains(at))
+        .map(|(_, file)| *file)
+        .collect()
+}

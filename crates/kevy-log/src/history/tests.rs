@@ -1,0 +1,320 @@
+use super::retention::{File, select};
+use super::*;
+use crate::memory_disk::MemoryDisk;
+use crate::{Disk, Journal, Loader, Opener, SyncPolicy, at_once, open_directory, run_pass};
+use kevy_engine::Effects;
+use kevy_proto::log::push_effects;
+use kevy_proto::time::{Instant, Now};
+use std::sync::Arc;
+
+const NOW: Instant = Instant::from_nanos(0);
+const HOUR: Limits = Limits {
+    seconds: 3600,
+    bytes: 0,
+};
+
+fn opener(run: u64) -> Opener {
+    Opener {
+        shards: 1,
+        run,
+        seed: 0,
+        now: Now::default(),
+    }
+}
+
+/// Its keys are single letters, and its times are seconds.
+struct Node {
+    disk: MemoryDisk,
+    journal: Journal,
+    archive: Arc<Archive>,
+}
+
+fn sets(keys: &str) -> Effects {
+    let mut effects = Effects::on();
+    keys.bytes()
+        .for_each(|key| effects.emit(&[b"SET", &[key], b"value"]));
+    effects
+}
+
+impl Node {
+    fn start(mut disk: MemoryDisk, run: u64) -> Self {
+        at_once(adopt_superseded(&mut disk)).unwrap();
+        let config = at_once(open_directory(&mut disk, &opener(run)))
+            .unwrap()
+            .remove(0);
+        let mut loader = Loader::new(config.files, config.manifest);
+        at_once(run_pass(&mut disk, &mut loader, u64::MAX, None, |_, _| {})).unwrap();
+        let (mut journal, archive) = (
+            Journal::resume(config, SyncPolicy::Always, &loader, NOW),
+            Arc::new(Archive::new(|| {})),
+        );
+        archive.set_limits(Some(HOUR));
+        journal.set_archive(Some(Arc::clone(&archive)));
+        let mut node = Self {
+            disk,
+            journal,
+            archive,
+        };
+        node.drain();
+        node
+    }
+
+    fn drain(&mut self) {
+        while let Some(operation) = self.journal.poll_operation(NOW) {
+            let result = at_once(self.disk.perform(&operation.file, operation.action));
+            self.journal.handle_done(operation.task, result, NOW);
+        }
+    }
+
+    fn write(&mut self, time: u64, keys: &str) {
+        for effect in sets(keys).iter() {
+            self.journal.append(NOW, time * 1000, |out| {
+                push_effects(out, [effect].into_iter())
+            });
+        }
+        self.drain();
+    }
+
+    fn snapshot(&mut self, time: u64, keys: &str) {
+        self.journal.begin_snapshot(None);
+        self.journal.stamp_snapshot(time * 1000, 1);
+        self.journal
+            .settle_snapshot(self.journal.snapshot_number().unwrap());
+        self.journal.push_entries(sets(keys).iter());
+        self.journal.complete_snapshot(keys.len() as u64);
+        self.drain();
+    }
+
+    fn trim(&mut self, time: u64) {
+        for name in at_once(
+            self.archive
+                .trim(&mut self.disk, |_| 1, u64::MAX, time * 1000),
+        )
+        .unwrap()
+        {
+            let bytes = self.disk.files.remove(&name.to_string()).unwrap();
+            self.disk.files.insert(
+                name.with(Form::Compressed).to_string(),
+                zstd::bulk::compress(&bytes, 1).unwrap(),
+            );
+        }
+    }
+
+    fn follow(&mut self, disk: &mut MemoryDisk, time: u64) -> Followed {
+        let mut track = at_once(Track::resume(disk)).unwrap().unwrap();
+        at_once(track.follow(
+            disk,
+            &mut self.disk,
+            self.journal.head(time * 1000).unwrap(),
+        ))
+        .unwrap()
+    }
+}
+
+fn sample() -> Node {
+    let mut node = Node::start(MemoryDisk::default(), 1);
+    node.write(10, "a");
+    node.snapshot(20, "a");
+    node.write(30, "bc");
+    let mut node = Node::start(node.disk, 2);
+    node.write(1000, "d");
+    node.snapshot(2000, "abcd");
+    node.write(3000, "e");
+    node
+}
+
+/// The keys at each place where the moment lies. A `!` stands for an error.
+fn states(disk: &mut MemoryDisk, moment: Moment) -> Vec<String> {
+    let listing = at_once(Listing::read(disk)).unwrap();
+    let cuts = at_once(Timeline::scan(disk, &listing, Some(moment), None)).cuts;
+    let letters = |state: State| {
+        let mut keys: Vec<_> = state
+            .keyspace
+            .unwrap()
+            .entries_of(0)
+            .map(|of| of.key()[0])
+            .collect();
+        keys.sort_unstable();
+        String::from_utf8(keys).unwrap()
+    };
+    cuts.iter()
+        .map(|cut| at_once(restore(disk, cut, Some(&opener(0)))).map_or("!".into(), letters))
+        .collect()
+}
+
+fn at(disk: &mut MemoryDisk, time: u64) -> String {
+    states(disk, Moment::Until(time * 1000)).join("|")
+}
+
+const SAMPLE: [(u64, &str); 7] = [
+    (9, ""),
+    (10, "a"),
+    (29, "a"),
+    (30, "abc"),
+    (1999, "abcd"),
+    (2000, "abcd"),
+    (3500, "abcde"),
+];
+
+#[test]
+fn every_time_is_restored_until_the_next_snapshot_is_older_than_the_limit() {
+    let mut node = sample();
+    node.trim(3600);
+    assert_eq!(
+        SAMPLE.map(|(time, _)| (time, at(&mut node.disk, time))),
+        SAMPLE.map(|(time, keys)| (time, keys.into()))
+    );
+    node.trim(3620);
+    assert_eq!([19, 20].map(|time| at(&mut node.disk, time)), ["", "a"]);
+    assert_eq!(node.archive.summary().oldest_time, 20_000);
+    node.trim(5600);
+    assert!(!node.disk.files.keys().any(|name| is_kept(name)));
+}
+
+#[test]
+fn a_position_tells_the_entries_of_one_frame_apart() {
+    let (disk, mut positions) = (&mut sample().disk, Vec::new());
+    let listing = at_once(Listing::read(disk)).unwrap();
+    at_once(Timeline::scan(
+        disk,
+        &listing,
+        None,
+        Some(&mut |_, position, _| {
+            positions.push(position);
+            true
+        }),
+    ));
+    let found: Vec<_> = positions
+        .into_iter()
+        .flat_map(|position| states(disk, Moment::Before(position)))
+        .collect();
+    assert_eq!(found, ["", "a", "ab", "abc", "abcd"]);
+}
+
+#[test]
+fn a_time_that_the_clock_has_shown_twice_lies_in_two_places() {
+    let mut node = sample();
+    node.write(2500, "f");
+    assert_eq!(
+        [2400, 2600].map(|time| at(&mut node.disk, time)),
+        ["abcd", "abcd|abcdef"]
+    );
+}
+
+#[test]
+fn the_snapshot_of_a_full_sync_is_never_thinned_out() {
+    let mut node = sample();
+    node.journal.forget_copies();
+    for time in [3010, 3020, 3030] {
+        node.snapshot(time, "xy");
+    }
+    node.trim(3030);
+    assert_eq!(
+        [3000, 3005, 3010, 3025].map(|time| at(&mut node.disk, time)),
+        ["abcde", "", "xy", "xy"]
+    );
+}
+
+#[test]
+fn no_damaged_or_missing_file_gives_a_wrong_state() {
+    let mut node = sample();
+    node.trim(3000);
+    for (name, bytes) in node.disk.files.iter().filter(|(name, _)| is_kept(name)) {
+        for place in (0..=bytes.len()).step_by(3).chain([bytes.len()]) {
+            let mut flipped = bytes.clone();
+            let is_flipped = flipped.get_mut(place).map(|byte| *byte ^= 4).is_some();
+            for damaged in [is_flipped.then_some(flipped), Some(bytes[..place].to_vec())] {
+                let mut disk = node.disk.clone();
+                disk.files.remove(name);
+                disk.files
+                    .extend(damaged.map(|bytes| (name.clone(), bytes)));
+                for (time, keys) in SAMPLE {
+                    assert!(
+                        ["", "!", keys].contains(&&*at(&mut disk, time)),
+                        "{name} at {place}, {time}"
+                    );
+                }
+                assert_eq!(at(&mut disk, 3000), "abcde");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_takes_the_history_before_it_refuses_writes() {
+    let (mut node, full) = (
+        sample(),
+        std::io::Error::from(std::io::ErrorKind::StorageFull).into(),
+    );
+    node.trim(3000);
+    assert!(node.journal.make_room(&full));
+    node.trim(3000);
+    assert!(!node.disk.files.keys().any(|name| is_kept(name)) && !node.journal.make_room(&full));
+}
+
+#[test]
+fn a_flush_does_not_shrink_the_history_that_can_undo_it_but_a_lack_of_room_does() {
+    const GB: u64 = 1 << 30;
+    let files = |data_now| {
+        let stamp = |time, data_bytes| {
+            Some(Stamp {
+                time,
+                data_bytes,
+                continues: true,
+            })
+        };
+        [
+            File {
+                name: Name::snapshot(1, 5).with(Form::Kept),
+                bytes: 9 * GB,
+                stamp: stamp(1, 10 * GB),
+            },
+            File {
+                name: Name::segment(1, 5).with(Form::Compressed),
+                bytes: 9 * GB,
+                stamp: None,
+            },
+            File {
+                name: Name::snapshot(1, 6),
+                bytes: 100,
+                stamp: stamp(2, data_now),
+            },
+        ]
+    };
+    let counts = [(0, GB), (10 * GB, GB), (0, GB / 100)]
+        .map(|(data_now, free)| select(&files(data_now), HOUR, free, 3).len());
+    assert_eq!(counts, [3, 1, 1]);
+}
+
+#[test]
+fn a_track_goes_on_after_a_crash_at_any_step() {
+    let mut node = sample();
+    node.write(3100, "a");
+    node.trim(3100);
+    for steps in 0..20 {
+        let disk = &mut MemoryDisk::default();
+        let mut track = at_once(Track::begin(disk, &mut node.disk, 1, 1)).unwrap();
+        disk.changes_left = Some(steps);
+        _ = at_once(track.follow(disk, &mut node.disk, node.journal.head(0).unwrap()));
+        disk.changes_left = None;
+        assert_eq!(node.follow(disk, 3501), Followed::CaughtUp);
+        for (time, keys) in SAMPLE.into_iter().chain([(3501, "")]) {
+            assert_eq!(at(disk, time), keys, "{steps} {time}");
+        }
+    }
+}
+
+#[test]
+fn a_track_ends_where_the_server_was_restored_or_resynced() {
+    let (mut node, disk) = (sample(), &mut MemoryDisk::default());
+    at_once(Track::begin(disk, &mut node.disk, 1, 1)).unwrap();
+    let mut restored = Node::start(node.disk.clone(), 3);
+    restored.write(3001, "xyz");
+    node.write(3001, "f");
+    assert_eq!(node.follow(disk, 3002), Followed::CaughtUp);
+    assert_eq!(restored.follow(disk, 3003), Followed::Ended(5));
+    node.journal.forget_copies();
+    node.snapshot(3004, "x");
+    assert_eq!(node.follow(disk, 3005), Followed::Ended(6));
+    assert_eq!([3001, 3002].map(|time| at(disk, time)), ["abcdef", ""]);
+}

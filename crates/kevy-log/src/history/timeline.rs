@@ -1,0 +1,215 @@
+//! Reads all segments to find out which times the files cover, and where in them a moment lies.
+//!
+//! The position of an entry is that of its frame, plus the number of entries with effects before it in that frame.
+
+use super::reader::FrameReader;
+use super::{Form, Listing, Name};
+use crate::pieces::Joiner;
+use crate::{DirectoryFault, Disk, LoadReason};
+use kevy_proto::log::{Entry, Frame, Requests};
+
+/// A clock that goes back by no more than so many milliseconds counts as standing still. Threads read it at slightly different times.
+const CLOCK_SLACK_MS: u64 = 1000;
+
+/// A point of the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    /// Behind all that was logged up to this Unix millisecond.
+    Until(u64),
+    /// Before the entry at this position.
+    Before(u64),
+}
+
+/// How the state at a moment is rebuilt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cut {
+    /// Consecutive files. Replaying may begin at the first, or at any snapshot.
+    pub(super) files: Vec<Name>,
+    /// Entries from this position on are left out.
+    pub before: u64,
+    /// All that was logged up to this time is included.
+    pub time: u64,
+}
+
+/// Takes the time, the position and the effects of an entry. Returns whether to go on.
+pub type Visit<'a> = dyn FnMut(u64, u64, &Requests<'_>) -> bool + 'a;
+
+/// What the files cover.
+#[derive(Debug, Default)]
+pub struct Timeline {
+    /// The first and the last time of each unbroken part. That of a data directory ends with `u64::MAX`.
+    pub ranges: Vec<(u64, u64)>,
+    /// Where the moment lies: more than once if the clock was set back.
+    pub cuts: Vec<Cut>,
+    /// Each ends a part. The next one begins with the next snapshot.
+    pub faults: Vec<DirectoryFault>,
+}
+
+#[derive(Default)]
+struct Scan {
+    timeline: Timeline,
+    moment: Option<Moment>,
+    /// The files of the present part. Segments without a snapshot before them are in none.
+    part: Option<Vec<Name>>,
+    /// The number of the next segment, and the position of the next frame.
+    next: (u64, u64),
+    /// The last time in the present part.
+    clock: Option<u64>,
+    joiner: Joiner,
+    is_stopped: bool,
+}
+
+impl Timeline {
+    /// Looks for `moment`, and hands every entry of the segments to `visit`.
+    pub async fn scan(
+        disk: &mut impl Disk,
+        listing: &Listing,
+        moment: Option<Moment>,
+        mut visit: Option<&mut Visit<'_>>,
+    ) -> Self {
+        let mut scan = Scan {
+            moment,
+            part: listing.begins_empty.then(Vec::new),
+            next: (1, 0),
+            ..Scan::default()
+        };
+        for name in &listing.names {
+            let read = match FrameReader::open(disk, *name).await {
+                Ok(mut reader) if name.is_segment => {
+                    reader.may_be_torn =
+                        name.form == Form::Live && listing.names.last() == Some(name);
+                    scan.read_segment(disk, *name, reader, visit.as_deref_mut())
+                        .await
+                }
+                Ok(reader) => scan.read_snapshot(disk, *name, reader).await,
+                Err(fault) => Err(fault),
+            };
+            if let Err(fault) = read {
+                scan.end_part();
+                scan.timeline.faults.push(fault);
+            }
+            if scan.is_stopped {
+                return scan.timeline;
+            }
+        }
+        let (time, position) = listing.complete_until;
+        if position > scan.next.1 {
+            scan.timeline.faults.push(DirectoryFault::Missing(format!(
+                "the log from position {} to {position}",
+                scan.next.1
+            )));
+        } else if scan.clock.is_some_and(|last| last < time) {
+            scan.pass(time);
+        }
+        scan.end_part();
+        scan.timeline
+    }
+}
+
+impl Scan {
+    async fn read_snapshot(
+        &mut self,
+        disk: &mut impl Disk,
+        name: Name,
+        mut reader: FrameReader,
+    ) -> Result<(), DirectoryFault> {
+        let (stamp, start) = (
+            reader.stamp(disk).await?,
+            (name.number, reader.header.position),
+        );
+        if !stamp.continues || self.next != start {
+            self.end_part();
+        }
+        self.next = start;
+        self.part.get_or_insert_default().push(name);
+        self.pass(stamp.time);
+        Ok(())
+    }
+
+    async fn read_segment(
+        &mut self,
+        disk: &mut impl Disk,
+        name: Name,
+        mut reader: FrameReader,
+        mut visit: Option<&mut Visit<'_>>,
+    ) -> Result<(), DirectoryFault> {
+        if self.next != (name.number, reader.position) {
+            let missing = self
+                .part
+                .as_ref()
+                .map(|_| DirectoryFault::Missing(format!("the log before {name}")));
+            self.timeline.faults.extend(missing);
+            self.end_part();
+        }
+        self.next = (name.number.saturating_add(1), reader.position);
+        self.part.iter_mut().for_each(|files| files.push(name));
+        while !self.is_stopped
+            && let Some(frame) = reader.next(disk).await?
+        {
+            self.pass_frame(&frame);
+            let Some(visit) = &mut visit else { continue };
+            let mut position = frame.position;
+            let read = self.joiner.read(frame.entries, |entry| {
+                if let Entry::Effects(requests) | Entry::Part(_, requests) = entry {
+                    self.is_stopped = self.is_stopped || !visit(frame.epoch, position, requests);
+                    position += 1;
+                }
+                Ok(())
+            });
+            read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
+        }
+        Ok(())
+    }
+
+    fn pass_frame(&mut self, frame: &Frame<'_>) {
+        self.pass(frame.epoch);
+        self.next.1 += frame.len_bytes() as u64;
+        if let Some(Moment::Before(position)) = self.moment
+            && (frame.position..self.next.1).contains(&position)
+        {
+            self.cut(position, frame.epoch.saturating_sub(1));
+        }
+    }
+
+    /// The state has stayed the same until the clock showed `time`.
+    fn pass(&mut self, time: u64) {
+        if time == 0 || self.part.is_none() {
+            return;
+        }
+        let (Some(last), Some(range)) = (self.clock, self.timeline.ranges.last_mut()) else {
+            self.clock = Some(time);
+            return self.timeline.ranges.push((time, time));
+        };
+        let time = if last.saturating_sub(time) <= CLOCK_SLACK_MS {
+            time.max(last)
+        } else {
+            time
+        };
+        (*range, self.clock) = ((range.0.min(time), range.1.max(time)), Some(time));
+        if let Some(Moment::Until(wanted)) = self.moment
+            && (last..time).contains(&wanted)
+        {
+            self.cut(self.next.1, wanted);
+        }
+    }
+
+    fn cut(&mut self, before: u64, time: u64) {
+        self.timeline
+            .cuts
+            .extend(self.part.clone().map(|files| Cut {
+                files,
+                before,
+                time,
+            }));
+    }
+
+    /// Nothing is known of the time behind the last frame.
+    fn end_part(&mut self) {
+        if let Some(last) = self.clock.take()
+            && self.moment == Some(Moment::Until(last))
+        {
+            self.cut(self.next.1, last);
+        }
+        (self.part, self.joiner) = (None, Joiner::default());
+    }
+}

@@ -1,0 +1,426 @@
+//! A track is a copy of one snapshot of a server, and of its log from there on.
+//!
+//! The frames keep their positions, and are put into short segments with numbers of their own. The header of each names the
+//! server's segment and run, which is all that a restart needs to go on. Only the last segment ever changes, by growing.
+
+use super::reader::FrameReader;
+use super::{Form, Listing, Name, empty_snapshot};
+use crate::directory::{perform, replace};
+use crate::manifest::{numbers, sealed, unsealed};
+use crate::pieces::framed;
+use crate::texts::read_text;
+use crate::{DirectoryFault, Disk, DiskAction, PIECE_BYTES, SEGMENT_BYTES};
+use kevy_proto::log::{Frame, SEGMENT_HEADER_BYTES, SegmentHeader, checksum};
+
+/// Says up to when the server has logged nothing more.
+const PROGRESS_FILE: &str = "kevy.progress";
+const PROGRESS_TITLE: &str = "kevy progress 1";
+/// A segment has the frames of at most so many milliseconds.
+const SEGMENT_MS: u64 = 60_000;
+
+/// How far a server's files can be copied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    /// That of their names.
+    pub generation: u64,
+    /// The number of the oldest snapshot. 0 stands for the empty beginning of the log.
+    pub oldest_snapshot: u64,
+    /// The same for the newest.
+    pub snapshot: u64,
+    /// The number of the last segment.
+    pub segment: u64,
+    /// Up to where the log is durable. The rest may change in a crash.
+    pub position: u64,
+    /// A time up to which nothing more was logged, or 0.
+    pub time: u64,
+}
+
+const HEAD_FORM: &str = "generation # snapshots # to # segment # position # time #";
+
+impl Head {
+    /// The reply to `BACKUP.HEAD`.
+    pub fn encode(self) -> String {
+        let Self {
+            generation,
+            oldest_snapshot,
+            snapshot,
+            segment,
+            position,
+            time,
+        } = self;
+        format!(
+            "generation {generation} snapshots {oldest_snapshot} to {snapshot} segment {segment} position {position} time {time}"
+        )
+    }
+
+    /// Reads that.
+    pub fn parse(text: &str) -> Option<Self> {
+        let [
+            generation,
+            oldest_snapshot,
+            snapshot,
+            segment,
+            position,
+            time,
+        ] = numbers(text, HEAD_FORM)?;
+        Some(Self {
+            generation,
+            oldest_snapshot,
+            snapshot,
+            segment,
+            position,
+            time,
+        })
+    }
+}
+
+/// What has come of following a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Followed {
+    /// The track has all that is durable.
+    CaughtUp,
+    /// The server's log does not go on from here. Another track can begin with the snapshot of this number.
+    Ended(u64),
+}
+
+/// The end of a track. After an error it has to be [resumed](Track::resume).
+#[derive(Debug)]
+pub struct Track {
+    /// The last segment, and its header.
+    name: Name,
+    header: SegmentHeader,
+    /// Where the next frame begins.
+    position: u64,
+    unwritten: Vec<u8>,
+    /// The time of the segment's first frame.
+    since: Option<u64>,
+    /// The last frame of an earlier connection, until the server has shown that it still has it.
+    unverified: Option<(u64, u64, u32)>,
+    /// The number that the server has given the snapshot.
+    snapshot: u64,
+    /// The time up to which the track is complete.
+    time: u64,
+}
+
+fn identity(frame: &Frame<'_>) -> (u64, u64, u32) {
+    (frame.position, frame.epoch, checksum(frame.entries))
+}
+
+/// A copy of a track that was taken while it grew may lack the file. Its frames then say how far it goes.
+pub(super) async fn read_progress(disk: &mut impl Disk) -> Result<(u64, u64), DirectoryFault> {
+    let text = read_text(disk, PROGRESS_FILE).await?.unwrap_or_default();
+    let found = unsealed(&text, PROGRESS_TITLE)
+        .ok()
+        .and_then(|lines| numbers(lines.first()?, "time # position #"));
+    Ok(found.unwrap_or_default().into())
+}
+
+impl Track {
+    /// Copies the snapshot of this number from `server` to an empty `disk`.
+    ///
+    /// # Errors
+    /// If either fails.
+    pub async fn begin(
+        disk: &mut impl Disk,
+        server: &mut impl Disk,
+        generation: u64,
+        snapshot: u64,
+    ) -> Result<Self, DirectoryFault> {
+        let file = Name::snapshot(generation, 1).with(Form::Kept).to_string();
+        let header = FrameReader::open(server, Name::segment(generation, snapshot.max(1)))
+            .await?
+            .header;
+        if snapshot == 0 {
+            perform(disk, &file, DiskAction::Replace(empty_snapshot())).await?;
+        } else {
+            let mut reader =
+                FrameReader::open(server, Name::snapshot(generation, snapshot)).await?;
+            perform(
+                disk,
+                &file,
+                DiskAction::Write {
+                    offset: 0,
+                    bytes: reader.header.encode().to_vec().into(),
+                },
+            )
+            .await?;
+            let start = reader.position;
+            while let Some(frame) = reader.next(server).await? {
+                let (offset, bytes) = (
+                    SEGMENT_HEADER_BYTES as u64 + frame.position - start,
+                    framed(frame.position, frame.synced, 0, frame.entries),
+                );
+                perform(disk, &file, DiskAction::Write { offset, bytes }).await?;
+            }
+            perform(disk, &file, DiskAction::Sync).await?;
+        }
+        let track = Self::at(Name::segment(generation, 1), header, snapshot);
+        perform(
+            disk,
+            &track.name.to_string(),
+            DiskAction::Replace(header.encode().to_vec().into()),
+        )
+        .await?;
+        Ok(track)
+    }
+
+    fn at(name: Name, header: SegmentHeader, snapshot: u64) -> Self {
+        Self {
+            name,
+            header,
+            position: header.position,
+            unwritten: Vec::new(),
+            since: None,
+            unverified: None,
+            snapshot,
+            time: 0,
+        }
+    }
+
+    /// Goes on behind the last whole frame. Returns `None` if the track was finished.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub async fn resume(disk: &mut impl Disk) -> Result<Option<Self>, DirectoryFault> {
+        let listing = Listing::read(disk).await?;
+        let [
+            first,
+            ..,
+            name @ Name {
+                form: Form::Live, ..
+            },
+        ] = listing.names[..]
+        else {
+            return Ok(None);
+        };
+        let mut reader = FrameReader::open(disk, name).await?;
+        let mut track = Self::at(
+            name,
+            reader.header,
+            FrameReader::open(disk, first).await?.header.segment,
+        );
+        loop {
+            match reader.next(disk).await {
+                Ok(Some(frame)) => {
+                    (track.unverified, track.since) =
+                        (Some(identity(&frame)), track.since.or(Some(frame.epoch)))
+                }
+                // The rest is copied again.
+                Ok(None) | Err(DirectoryFault::Load(_)) => break,
+                Err(fault) => return Err(fault),
+            }
+        }
+        (track.position, track.time) = (reader.position, listing.complete_until.0);
+        perform(
+            disk,
+            &name.to_string(),
+            DiskAction::Cut {
+                length: track.length(),
+            },
+        )
+        .await?;
+        Ok(Some(track))
+    }
+
+    /// The number that the server has given the track's snapshot.
+    pub fn snapshot(&self) -> u64 {
+        self.snapshot
+    }
+
+    /// The segment that is growing. All earlier ones are complete.
+    pub fn last_segment(&self) -> Name {
+        self.name
+    }
+
+    fn length(&self) -> u64 {
+        SEGMENT_HEADER_BYTES as u64 + self.position - self.header.position
+    }
+
+    /// Copies the frames up to `head`, durably.
+    ///
+    /// # Errors
+    /// If `disk` or `server` fails.
+    pub async fn follow(
+        &mut self,
+        disk: &mut impl Disk,
+        server: &mut impl Disk,
+        head: Head,
+    ) -> Result<Followed, DirectoryFault> {
+        let before = (self.time, self.position);
+        let followed = match self.copy(disk, server, head).await {
+            Err(DirectoryFault::Missing(_)) if head.oldest_snapshot > self.header.segment => {
+                Followed::Ended(head.oldest_snapshot)
+            }
+            // A track from the same snapshot would meet the same damage, so this one waits for the scrub.
+            Err(DirectoryFault::Missing(_) | DirectoryFault::Load(_))
+                if self.unverified.is_some() || head.snapshot > self.header.segment =>
+            {
+                Followed::Ended(head.snapshot)
+            }
+            Err(DirectoryFault::Disk(_, fault))
+                if fault.is_loss() && head.snapshot > self.header.segment =>
+            {
+                Followed::Ended(head.snapshot)
+            }
+            copied => copied?,
+        };
+        if self.position != before.1 {
+            self.sync(disk).await?;
+        }
+        if followed == Followed::CaughtUp && head.time > 0 {
+            self.time = head.time;
+        }
+        if (self.time, self.position) != before {
+            replace(
+                disk,
+                PROGRESS_FILE,
+                sealed(format!(
+                    "{PROGRESS_TITLE}\ntime {} position {}\n",
+                    self.time, self.position
+                )),
+            )
+            .await?;
+        }
+        Ok(followed)
+    }
+
+    async fn copy(
+        &mut self,
+        disk: &mut impl Disk,
+        server: &mut impl Disk,
+        head: Head,
+    ) -> Result<Followed, DirectoryFault> {
+        let generation = self.name.generation;
+        if head.generation != generation
+            || head.segment < self.header.segment
+            || head.position < self.position
+        {
+            return Ok(Followed::Ended(head.snapshot));
+        }
+        let mut reader =
+            FrameReader::open(server, Name::segment(generation, self.header.segment)).await?;
+        // A directory that was restored, repaired or reset has other frames under the same names.
+        if reader.header.run != self.header.run || !self.verify(server, &mut reader).await? {
+            return Ok(Followed::Ended(head.snapshot));
+        }
+        reader.seek(self.position);
+        loop {
+            while self.position < head.position
+                && let Some(frame) = reader.next(server).await?
+            {
+                self.append(disk, &frame).await?;
+            }
+            if self.header.segment == head.segment {
+                break;
+            }
+            let number = self.header.segment + 1;
+            if number <= head.snapshot
+                && replaces_keys(server, Name::snapshot(generation, number)).await?
+            {
+                return Ok(Followed::Ended(number));
+            }
+            reader = FrameReader::open(server, Name::segment(generation, number)).await?;
+            if (reader.header.segment, reader.position) != (number, self.position) {
+                return Ok(Followed::Ended(head.snapshot));
+            }
+            self.roll(disk, reader.header, &[]).await?;
+        }
+        if self.position < head.position {
+            return Err(reader.fault(crate::LoadReason::Incomplete));
+        }
+        Ok(Followed::CaughtUp)
+    }
+
+    /// Whether the server has the last frame of the track.
+    async fn verify(
+        &mut self,
+        server: &mut impl Disk,
+        reader: &mut FrameReader,
+    ) -> Result<bool, DirectoryFault> {
+        if let Some(last) = self.unverified {
+            reader.seek(last.0);
+            let found = reader.next(server).await?;
+            self.unverified
+                .take_if(|_| found.as_ref().map(identity) == Some(last));
+        }
+        Ok(self.unverified.is_none())
+    }
+
+    async fn append(
+        &mut self,
+        disk: &mut impl Disk,
+        frame: &Frame<'_>,
+    ) -> Result<(), DirectoryFault> {
+        let bytes = framed(frame.position, frame.synced, frame.epoch, frame.entries);
+        if self.length() >= SEGMENT_BYTES
+            || self
+                .since
+                .is_some_and(|since| since.abs_diff(frame.epoch) >= SEGMENT_MS)
+        {
+            // The segment appears with its first frame, so that a restart always has one to verify.
+            self.roll(
+                disk,
+                SegmentHeader {
+                    position: self.position,
+                    ..self.header
+                },
+                &bytes,
+            )
+            .await?;
+        } else {
+            self.unwritten.extend_from_slice(&bytes);
+        }
+        self.position += bytes.len() as u64;
+        (self.since, self.time) = (self.since.or(Some(frame.epoch)), frame.epoch);
+        if self.unwritten.len() >= PIECE_BYTES {
+            self.write(disk).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+        let (offset, bytes) = (
+            self.length() - self.unwritten.len() as u64,
+            std::mem::take(&mut self.unwritten).into(),
+        );
+        perform(
+            disk,
+            &self.name.to_string(),
+            DiskAction::Write { offset, bytes },
+        )
+        .await
+        .map(drop)
+    }
+
+    async fn sync(&mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
+        self.write(disk).await?;
+        perform(disk, &self.name.to_string(), DiskAction::Sync)
+            .await
+            .map(drop)
+    }
+
+    async fn roll(
+        &mut self,
+        disk: &mut impl Disk,
+        header: SegmentHeader,
+        frame: &[u8],
+    ) -> Result<(), DirectoryFault> {
+        self.sync(disk).await?;
+        (self.name.number, self.header, self.since) = (self.name.number + 1, header, None);
+        perform(
+            disk,
+            &self.name.to_string(),
+            DiskAction::Replace([&header.encode(), frame].concat().into()),
+        )
+        .await
+        .map(drop)
+    }
+}
+
+/// Whether there is such a snapshot, and the log before it does not lead to it.
+async fn replaces_keys(server: &mut impl Disk, snapshot: Name) -> Result<bool, DirectoryFault> {
+    match FrameReader::open(server, snapshot).await {
+        Err(DirectoryFault::Missing(_)) => Ok(false),
+        reader => Ok(!reader?.stamp(server).await?.continues),
+    }
+}

@@ -1,0 +1,53 @@
+//! What a snapshot says about its place in the [history](crate::history), in its first frame: `STAMP time bytes 0|1`.
+
+use crate::block::number;
+use bytes::BytesMut;
+use kevy_proto::log::{Requests, push_effects};
+use kevy_proto::resp::RequestBuffer;
+
+/// How the encoding of such a request begins.
+const PREFIX: &[u8] = b"\x04\x05STAMP";
+
+/// When a snapshot was begun, and of what.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// In Unix milliseconds; 0 if it is not known.
+    pub time: u64,
+    /// The memory of the keys.
+    pub data_bytes: u64,
+    /// The log before it leads to the same keys. After a full sync it does not.
+    pub continues: bool,
+}
+
+impl Stamp {
+    pub(crate) fn push(self, out: &mut BytesMut) {
+        let line = format!(
+            "STAMP {} {} {}",
+            self.time,
+            self.data_bytes,
+            u8::from(self.continues)
+        );
+        push_effects(
+            out,
+            std::iter::once(RequestBuffer::from_slices(line.split(' ').map(str::as_bytes)).args()),
+        );
+    }
+
+    /// Returns `None` for any other entry.
+    pub(crate) fn parse(requests: &Requests<'_>) -> Option<Self> {
+        let mut stamp = None;
+        if requests.len() == 1 && requests.bytes().starts_with(PREFIX) {
+            requests.for_each(|words| {
+                let continues = words.at(3) == b"1";
+                stamp = number(words.at(1))
+                    .zip(number(words.at(2)))
+                    .map(|(time, data_bytes)| Self {
+                        time,
+                        data_bytes,
+                        continues,
+                    });
+            });
+        }
+        stamp
+    }
+}

@@ -1,0 +1,149 @@
+//! Joins the journal to the host that keeps its history, and reads files for `kevy backup --follow`.
+
+use super::{Durability, Event, Log};
+use crate::base::{Caller, Env, Reply};
+use crate::settings::AppendFsync;
+use kevy_log::history::{Archive, Limits, Name, Summary};
+use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
+use kevy_proto::resp::ErrorReply;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+/// How many reads may wait. A backup asks for one at a time.
+const MOST_READS: usize = 64;
+
+/// A piece of a snapshot or a segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileRead {
+    pub(crate) name: Name,
+    pub(crate) offset: u64,
+    pub(crate) length: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct History {
+    archive: Option<Arc<Archive>>,
+    /// On shard 0: the reads that wait, and who waits for the one under way.
+    reads: VecDeque<(Caller, FileRead)>,
+    reader: Option<Caller>,
+}
+
+impl History {
+    /// Lets a new log keep its superseded files.
+    pub(super) fn attach(&self, log: &mut Log) {
+        log.journal.set_archive(self.archive.clone());
+    }
+}
+
+impl Durability {
+    pub(crate) fn set_archive(&mut self, archive: Arc<Archive>) {
+        self.history.archive = Some(archive);
+    }
+
+    pub(crate) fn history_summary(&self) -> Summary {
+        self.history
+            .archive
+            .as_ref()
+            .map(|archive| archive.summary())
+            .unwrap_or_default()
+    }
+
+    /// A log that is being switched on or off has no layout.
+    fn has_files(&self) -> bool {
+        self.has_log && !self.saves_dumps() && !self.is_closing()
+    }
+
+    /// Passes the settings on. Called by the cron.
+    pub(crate) fn limit_history(&self, env: &Env) {
+        if let Some(archive) = self.history.archive.as_ref().filter(|_| self.is_owner) {
+            let limits = {
+                let startup = env.startup();
+                Limits {
+                    seconds: startup.history_seconds,
+                    bytes: startup.history_max_size,
+                }
+            };
+            archive.set_limits(self.has_files().then_some(limits));
+            // A new log has no time before its first frame is written.
+            if self.has_files() && !self.is_starting() && archive.summary().oldest_time == 0 {
+                archive.wake();
+            }
+        }
+    }
+
+    /// The answer to `BACKUP.HEAD`.
+    pub(crate) fn head(&self, env: &Env) -> Reply {
+        let head = self
+            .has_files()
+            .then(|| self.own_log())
+            .flatten()
+            .and_then(|mut log| {
+                // Only durable frames are copied, and under this policy they might not be for long.
+                if log.fsync == AppendFsync::No {
+                    log.request_sync();
+                }
+                log.journal.head(Log::time_of_frame(env))
+            });
+        let refusal = ErrorReply::text("TRYAGAIN this server's files are being replaced");
+        head.map_or(Reply::Failed(refusal), |head| {
+            Reply::Words(vec![head.encode().into_bytes()])
+        })
+    }
+
+    pub(crate) fn request_read(&mut self, caller: Caller, read: FileRead) {
+        if self.history.reads.len() < MOST_READS {
+            self.history.reads.push_back((caller, read));
+        } else {
+            self.events.push(Event::Reply(
+                caller,
+                Reply::Failed(ErrorReply::text(
+                    "TRYAGAIN too many reads of files are waiting",
+                )),
+            ));
+        }
+    }
+
+    /// The next such read. Replicas, the scrub and a reload use the same task, and go first.
+    pub(crate) fn poll_file_read(&mut self) -> Option<DiskOperation> {
+        let (
+            caller,
+            FileRead {
+                name,
+                offset,
+                length,
+            },
+        ) = *self.history.reads.front()?;
+        if self.is_reading_backlog
+            || self.is_scrubbing()
+            || self.is_starting()
+            || self.own_log().is_some_and(|log| log.is_reloading())
+        {
+            return None;
+        }
+        self.history.reads.pop_front();
+        (self.history.reader, self.is_reading_backlog) = (Some(caller), true);
+        Some(DiskOperation {
+            task: DiskTask::Load,
+            file: name.to_string().into(),
+            action: DiskAction::Read { offset, length },
+        })
+    }
+
+    /// A read has ended. Returns whether it was one of these.
+    pub(crate) fn end_file_read(&mut self, result: &DiskResult) -> bool {
+        let Some(caller) = self.history.reader.take() else {
+            return false;
+        };
+        self.is_reading_backlog = false;
+        let reply = match result {
+            Ok(bytes) => Reply::Words(vec![bytes.to_vec()]),
+            Err(fault) if fault.kind == ErrorKind::NotFound => Reply::Done,
+            Err(fault) => Reply::Failed(ErrorReply::Other(
+                format!("ERR cannot read the file: {fault}").into(),
+            )),
+        };
+        self.events.push(Event::Reply(caller, reply));
+        true
+    }
+}

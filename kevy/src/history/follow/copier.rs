@@ -1,0 +1,176 @@
+//! Keeps the newest track of one server up to date, and begins the next.
+
+use super::report;
+use crate::history::compress::compress;
+use crate::history::remote::Remote;
+use crate::history::source::{Source, TRACK_PREFIX, tracks};
+use crate::history::{Outcome, time};
+use kevy_log::at_once;
+use kevy_log::fs::{FileDisk, sync_directory};
+use kevy_log::history::{Followed, Form, Head, Listing, Track};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+/// A track has this name until it has its snapshot, and again while it is removed.
+const UNFINISHED: &str = "unfinished.tmp";
+/// The server's next snapshot begins a new track after this part of `--keep`, or after so many milliseconds. Tracks expire as a whole.
+const TRACK_AGE: (u64, u64) = (4, 6 * 3600 * 1000);
+
+pub(super) struct Copier {
+    directory: PathBuf,
+    /// The server, as it is in the names of its tracks.
+    server: String,
+    remote: Remote,
+    /// The newest track, with its name.
+    track: Option<(String, Track)>,
+    /// The segments before this one are compressed.
+    compressed: u64,
+}
+
+/// When a track was begun, and its server.
+fn parse_name(name: &str) -> Option<(u64, &str)> {
+    let (time, server) = name.strip_prefix(TRACK_PREFIX)?.split_once('-')?;
+    Some((time.parse().ok()?, server))
+}
+
+impl Copier {
+    pub(super) fn new(directory: &Path, server: &str, remote: Remote) -> Outcome<Self> {
+        let server = server.replace(
+            |letter: char| !(letter.is_ascii_alphanumeric() || "._".contains(letter)),
+            "-",
+        );
+        let newest = tracks(directory)?
+            .into_iter()
+            .rfind(|name| parse_name(name).is_some_and(|(_, of)| of == server));
+        let track = newest.and_then(|name| {
+            let resumed = at_once(Track::resume(&mut FileDisk::new(&directory.join(&name))));
+            Some((
+                name.clone(),
+                resumed
+                    .inspect_err(|fault| {
+                        report(&format!("warning: cannot continue {name}: {fault}"))
+                    })
+                    .ok()??,
+            ))
+        });
+        Ok(Self {
+            directory: directory.into(),
+            server,
+            remote,
+            track,
+            compressed: 0,
+        })
+    }
+
+    pub(super) fn catch_up(&mut self, keep_ms: u64) -> Outcome<()> {
+        let head = self.remote.head()?;
+        let Some((name, track)) = &mut self.track else {
+            return self.begin_track(head, head.oldest_snapshot);
+        };
+        let path = self.directory.join(&*name);
+        let is_old = parse_name(name).is_some_and(|(since, _)| {
+            time::now().abs_diff(since) > (keep_ms / TRACK_AGE.0).min(TRACK_AGE.1)
+        });
+        let next = match at_once(track.follow(&mut FileDisk::new(&path), &mut self.remote, head))? {
+            Followed::CaughtUp => {
+                Some(head.snapshot).filter(|newest| is_old && *newest > track.snapshot())
+            }
+            Followed::Ended(snapshot) => {
+                report(&format!(
+                    "warning: the server's log does not continue {name}. It has resynced or was restored, or its history-seconds or history-max-size was exceeded"
+                ));
+                Some(snapshot)
+            }
+        };
+        let growing = track.last_segment().number;
+        if let Some(snapshot) = next {
+            self.begin_track(head, snapshot)?;
+            compress_before(&path, u64::MAX)?;
+        } else if std::mem::replace(&mut self.compressed, growing) != growing {
+            compress_before(&path, growing)?;
+        }
+        Ok(())
+    }
+
+    fn begin_track(&mut self, head: Head, snapshot: u64) -> Outcome<()> {
+        let unfinished = clear_unfinished(&self.directory)?;
+        fs::create_dir(&unfinished)?;
+        let track = match at_once(Track::begin(
+            &mut FileDisk::new(&unfinished),
+            &mut self.remote,
+            head.generation,
+            snapshot,
+        )) {
+            // No scrub replaces an old snapshot that is damaged.
+            Err(_) if snapshot != head.snapshot && self.remote.head().is_ok() => {
+                return self.begin_track(head, head.snapshot);
+            }
+            begun => begun?,
+        };
+        // The names keep their order, whatever the clock does.
+        let last = tracks(&self.directory)?
+            .iter()
+            .filter_map(|name| Some(parse_name(name)?.0))
+            .max()
+            .unwrap_or(0);
+        let name = format!(
+            "{TRACK_PREFIX}{:013}-{}",
+            time::now().max(last.saturating_add(1)),
+            self.server
+        );
+        fs::rename(unfinished, self.directory.join(&name))?;
+        sync_directory(&self.directory)?;
+        report(&format!("began {name}"));
+        (self.track, self.compressed) = (Some((name, track)), 0);
+        Ok(())
+    }
+}
+
+fn compress_before(track: &Path, number: u64) -> Outcome<()> {
+    let names = at_once(Listing::read(&mut FileDisk::new(track)))?.names;
+    let mut complete = names
+        .into_iter()
+        .filter(|name| name.form == Form::Live && name.number < number);
+    Ok(complete.try_for_each(|name| compress(track, name, || true))?)
+}
+
+/// Returns its path.
+fn clear_unfinished(directory: &Path) -> io::Result<PathBuf> {
+    match fs::remove_dir_all(directory.join(UNFINISHED)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(directory.join(UNFINISHED)),
+    }
+}
+
+/// Removes the tracks that end more than `keep_ms` before the newest does. So nothing expires while nothing is copied, and no single
+/// clock that is wrong removes anything.
+pub(super) fn remove_expired(directory: &Path, keep_ms: u64) -> Outcome<()> {
+    let end_of = |name: String| {
+        Ok((
+            Source::open(&directory.join(&name), String::new(), 0)?
+                .bounds()
+                .1,
+            name,
+        ))
+    };
+    let ends = tracks(directory)?
+        .into_iter()
+        .map(end_of)
+        .collect::<Outcome<Vec<_>>>()?;
+    let newest = ends
+        .iter()
+        .map(|(end, _)| *end)
+        .max()
+        .unwrap_or(0)
+        .min(time::now());
+    for (end, name) in ends {
+        let begun = parse_name(&name).map_or(u64::MAX, |(time, _)| time);
+        if end.max(begun) < newest.saturating_sub(keep_ms) {
+            fs::rename(directory.join(&name), clear_unfinished(directory)?)?;
+            clear_unfinished(directory)?;
+            report(&format!("removed {name}, which is older than --keep"));
+        }
+    }
+    Ok(())
+}

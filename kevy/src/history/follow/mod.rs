@@ -1,0 +1,272 @@
+//! `kevy backup --follow`: copies the log of the primary as it grows, and with scopes that of every server.
+//!
+//! It is a client that reads files. So no server waits for it or counts it, and the frames keep the times at which they were logged.
+
+mod copier;
+
+use super::remote::Remote;
+use super::source::{BACKUP_FILE, is_backup};
+use super::{Outcome, time};
+use crate::endpoint::Endpoint;
+use crate::import::refuse_used;
+use crate::info::Info;
+use crate::startup::data_directory;
+use copier::Copier;
+use kevy_log::DiskAction;
+use kevy_log::fs::FileDisk;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+const ROUND: Duration = Duration::from_millis(500);
+/// Expired tracks are looked for in one of so many rounds.
+const ROUNDS_PER_EXPIRY: u64 = 20;
+const FORMAT: u32 = 1;
+
+/// The file `kevy.backup`.
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
+struct Known {
+    format: u32,
+    /// A server of another group is not followed.
+    group: Option<String>,
+    /// Who is asked when the server of the command line does not answer.
+    addresses: Vec<String>,
+}
+
+struct Follower<'a> {
+    directory: &'a Path,
+    server: &'a Endpoint,
+    keep_ms: u64,
+    known: Known,
+    /// The server that has last said whom to follow.
+    informant: Option<(Endpoint, Remote)>,
+    /// By the name of their server.
+    copiers: BTreeMap<String, Copier>,
+    /// What was last reported of each server, and under the empty name of all.
+    faults: BTreeMap<String, String>,
+}
+
+/// Whoever reads the messages may be gone, and the backup goes on.
+fn report(text: &str) {
+    _ = writeln!(std::io::stderr(), "{} {text}", time::show(time::now()));
+}
+
+/// Runs until the process is ended, which is safe at any moment.
+pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outcome<Infallible> {
+    let known = if is_backup(directory) {
+        let path = directory.join(BACKUP_FILE);
+        let known = serde_json::from_slice(&std::fs::read(&path)?)
+            .ok()
+            .filter(|known: &Known| known.format == FORMAT);
+        known.ok_or_else(|| {
+            format!(
+                "{} is damaged, or a newer kevy wrote it. Follow into another directory",
+                path.display()
+            )
+        })?
+    } else {
+        refuse_used(directory, directory)?;
+        // A wrong address fails at once. Only a backup that has begun waits for its servers.
+        Remote::connect(server)
+            .and_then(|mut remote| remote.head())
+            .map_err(|error| format!("cannot follow {server}: {error}"))?;
+        Known::default()
+    };
+    let _lock = data_directory::lock(directory)?;
+    let mut follower = Follower {
+        directory,
+        server,
+        keep_ms,
+        known,
+        informant: None,
+        copiers: BTreeMap::new(),
+        faults: BTreeMap::new(),
+    };
+    let mut round = 0_u64;
+    loop {
+        let result = follower.run_round(round.is_multiple_of(ROUNDS_PER_EXPIRY));
+        follower.note("", result);
+        round += 1;
+        std::thread::sleep(ROUND);
+    }
+}
+
+impl Follower<'_> {
+    fn run_round(&mut self, expires: bool) -> Outcome<()> {
+        let wanted = self.discover()?;
+        // A former primary gets one more round, for its last writes.
+        let former: Vec<_> = self
+            .copiers
+            .keys()
+            .filter(|name| !wanted.contains_key(*name))
+            .cloned()
+            .collect();
+        for mut copier in former.iter().filter_map(|name| self.copiers.remove(name)) {
+            _ = copier.catch_up(self.keep_ms);
+        }
+        for (name, server) in &wanted {
+            let copied = self
+                .copy(name, server)
+                .map_err(|error| format!("cannot copy the log of {server}: {error}").into());
+            self.note(name, copied);
+        }
+        if expires {
+            copier::remove_expired(self.directory, self.keep_ms)?;
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self, name: &str, server: &Endpoint) -> Outcome<()> {
+        let mut copier = match self.copiers.remove(name) {
+            Some(copier) => copier,
+            None => {
+                let mut remote = Remote::connect(server)?;
+                self.check_group(&remote.info()?)?;
+                Copier::new(self.directory, name, remote)?
+            }
+        };
+        copier.catch_up(self.keep_ms)?;
+        self.copiers.insert(name.into(), copier);
+        Ok(())
+    }
+
+    /// Reports a fault when it begins, and when it ends.
+    fn note(&mut self, name: &str, result: Outcome<()>) {
+        match (
+            result.map_err(|error| error.to_string()),
+            self.faults.remove(name),
+        ) {
+            (Ok(()), None) => {}
+            (Ok(()), Some(fault)) => report(&format!("resolved: {fault}")),
+            (Err(fault), before) => {
+                if before.as_ref() != Some(&fault) {
+                    report(&format!("warning: {fault}; retrying"));
+                }
+                self.faults.insert(name.into(), fault);
+            }
+        }
+    }
+
+    fn check_group(&self, info: &Info) -> Outcome<()> {
+        match &self.known.group {
+            Some(own) if group_of(info) != Some(own) => Err(format!("it is not of this backup's group {own}. Follow another group into another directory").into()),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns the servers to follow, by their names.
+    fn discover(&mut self) -> Outcome<BTreeMap<String, Endpoint>> {
+        if let Some((server, remote)) = self.informant.take()
+            && let Ok(wanted) = self.ask(server, remote)
+        {
+            return Ok(wanted);
+        }
+        let others: Vec<_> = self
+            .known
+            .addresses
+            .iter()
+            .flat_map(|address| Endpoint::parse(address))
+            .collect();
+        let mut first_fault = None;
+        for server in std::iter::once(self.server.clone()).chain(others) {
+            match Remote::connect(&server)
+                .map_err(Into::into)
+                .and_then(|remote| self.ask(server.clone(), remote))
+            {
+                Ok(wanted) => return Ok(wanted),
+                Err(error) => {
+                    _ = first_fault.get_or_insert(format!("cannot follow {server}: {error}"))
+                }
+            }
+        }
+        Err(first_fault.unwrap_or_default().into())
+    }
+
+    fn ask(&mut self, server: Endpoint, mut remote: Remote) -> Outcome<BTreeMap<String, Endpoint>> {
+        let info = remote.info()?;
+        self.check_group(&info)?;
+        let wanted = servers_to_follow(&server, &info);
+        if wanted.is_empty() {
+            return Err("it has no primary".into());
+        }
+        let known = Known {
+            format: FORMAT,
+            group: group_of(&info).map(String::from),
+            addresses: addresses(&server, &info),
+        };
+        if known != self.known {
+            FileDisk::new(self.directory).act(
+                BACKUP_FILE,
+                DiskAction::Replace(serde_json::to_vec(&known)?.into()),
+            )?;
+            self.known = known;
+        }
+        self.informant = Some((server, remote));
+        Ok(wanted)
+    }
+}
+
+fn group_of(info: &Info) -> Option<&str> {
+    info.text("group_id")
+        .or(info.text("master_group_id"))
+        .filter(|id| !id.is_empty())
+}
+
+/// Outside of a group, a replica's log is as good as its primary's while its link is up.
+fn servers_to_follow(server: &Endpoint, info: &Info) -> BTreeMap<String, Endpoint> {
+    let members = info.rows("member");
+    if members.is_empty() {
+        let is_current = !info.is_set("loading") && info.text("master_link_status") != Some("down");
+        return is_current
+            .then(|| (server.to_string(), server.clone()))
+            .into_iter()
+            .collect();
+    }
+    if !members.values().any(|member| member.is_set("primary"))
+        && members
+            .values()
+            .filter(|member| member.is_set("up"))
+            .count()
+            <= members.len() / 2
+    {
+        return BTreeMap::new();
+    }
+    let role = if info.text("scopes").is_some() {
+        "up"
+    } else {
+        "primary"
+    };
+    let wanted = members
+        .values()
+        .filter(|member| member.is_set(role) && !member.is_set("embedded"));
+    let address_of = |member: &Info| {
+        if member.is_set("myself") {
+            Some(server.clone())
+        } else {
+            Endpoint::parse(member.text("address")?).ok()
+        }
+    };
+    wanted
+        .filter_map(|member| Some((member.text("id")?.into(), address_of(member)?)))
+        .collect()
+}
+
+/// Those of the members, or else of a server and its replicas.
+fn addresses(server: &Endpoint, info: &Info) -> Vec<String> {
+    let (members, replicas) = (info.rows("member"), info.rows("slave"));
+    if members.is_empty() {
+        let replicas = replicas
+            .values()
+            .filter_map(|replica| Endpoint::tcp(replica.text("ip")?, replica.text("port")?));
+        return replicas
+            .chain([server.clone()])
+            .map(|of| of.to_string())
+            .collect();
+    }
+    members
+        .values()
+        .filter_map(|member| member.text("address").map(String::from))
+        .collect()
+}

@@ -1,0 +1,133 @@
+//! The threads that trim and compress a server's history. Compressing takes only idle time, so trimming has a thread of its own.
+
+use super::compress::compress;
+use super::{priority, time};
+use kevy_log::at_once;
+use kevy_log::fs::FileDisk;
+use kevy_log::history::{Archive, Name};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+/// How often the age of the files and the free space are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// How long compressing rests after a failure.
+const RETRY_AFTER: Duration = Duration::from_mins(1);
+
+/// Keeps the history until it is dropped.
+pub(crate) struct Keeper {
+    work: Arc<Work>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Work {
+    directory: PathBuf,
+    archive: Arc<Archive>,
+    is_stopped: AtomicBool,
+    is_compressing: AtomicBool,
+}
+
+impl Keeper {
+    pub(crate) fn start(directory: &Path) -> io::Result<Self> {
+        let (wake, woken) = sync_channel(1);
+        let archive = Arc::new(Archive::new(move || _ = wake.try_send(())));
+        let work = Arc::new(Work {
+            directory: directory.into(),
+            archive,
+            is_stopped: AtomicBool::default(),
+            is_compressing: AtomicBool::default(),
+        });
+        let shared = Arc::clone(&work);
+        let thread = Some(
+            Builder::new()
+                .name("history".into())
+                .spawn(move || shared.run(&woken))?,
+        );
+        Ok(Self { work, thread })
+    }
+
+    pub(crate) fn archive(&self) -> Arc<Archive> {
+        Arc::clone(&self.work.archive)
+    }
+}
+
+impl Drop for Keeper {
+    /// A busy machine may not run the compressing thread for long, so only the other one is awaited.
+    fn drop(&mut self) {
+        self.work.is_stopped.store(true, SeqCst);
+        self.work.archive.wake();
+        _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+impl Work {
+    fn run(self: &Arc<Self>, woken: &Receiver<()>) {
+        let (mut disk, mut warns_from) = (FileDisk::new(&self.directory), Instant::now());
+        let size_of = |name: &str| {
+            self.directory
+                .join(name)
+                .metadata()
+                .map_or(0, |file| file.len())
+        };
+        while !self.is_stopped.load(SeqCst) {
+            let space = rustix::fs::statvfs(&self.directory)
+                .ok()
+                .filter(|of| of.f_blocks > 0);
+            let free_bytes = space.map_or(u64::MAX, |of| of.f_bavail.saturating_mul(of.f_frsize));
+            let trimmed = at_once(
+                self.archive
+                    .trim(&mut disk, size_of, free_bytes, time::now()),
+            );
+            let is_idle = trimmed.is_ok() && self.archive.summary().bytes == 0;
+            match trimmed {
+                Ok(segments) => self.begin_compressing(segments),
+                Err(fault) if warns_from <= Instant::now() => {
+                    warns_from = Instant::now() + RETRY_AFTER;
+                    tracing::warn!("Cannot trim the history: {fault}");
+                }
+                Err(_) => {}
+            }
+            _ = woken.recv_timeout(if is_idle { Duration::MAX } else { LOOK_EVERY });
+        }
+    }
+
+    fn begin_compressing(self: &Arc<Self>, segments: Vec<Name>) {
+        if segments.is_empty() || self.is_compressing.swap(true, SeqCst) {
+            return;
+        }
+        let work = Arc::clone(self);
+        if Builder::new()
+            .name("compress".into())
+            .spawn(move || work.compress_all(&segments))
+            .is_err()
+        {
+            self.is_compressing.store(false, SeqCst);
+        }
+    }
+
+    /// The newest come first, because they stay longest.
+    fn compress_all(&self, segments: &[Name]) {
+        priority::run_only_when_idle();
+        for name in segments
+            .iter()
+            .rev()
+            .take_while(|_| !self.is_stopped.load(SeqCst))
+        {
+            match compress(&self.directory, *name, || !self.is_stopped.load(SeqCst)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => {
+                    tracing::warn!(
+                        "Cannot compress {name}: {error}. Check the disk and its free space"
+                    );
+                    std::thread::sleep(RETRY_AFTER);
+                }
+                Ok(()) | Err(_) => {}
+            }
+        }
+        self.is_compressing.store(false, SeqCst);
+        self.archive.wake();
+    }
+}

@@ -1,0 +1,221 @@
+//! Finds a moment in the sources, and rebuilds the keys from the best copy of each scope.
+
+use super::Outcome;
+use super::source::{Source, show_ranges};
+use super::time::{now, show};
+use crate::transfer::Progress;
+use kevy_log::history::{Cut, Moment, State, Timeline, restore};
+use kevy_log::{Opener, at_once};
+use kevy_proto::domain::Contents;
+use std::collections::BTreeMap;
+
+/// A source that covers the moment.
+pub(super) struct Located {
+    source: Source,
+    cut: Cut,
+    /// The operator has named a position in it. It goes before sources that are further, which may have the mistake.
+    is_named: bool,
+}
+
+fn scan(source: &mut Source, moment: Moment) -> Timeline {
+    source.files.progress = Some(Progress::new("restore: searching", 0));
+    let timeline = at_once(Timeline::scan(
+        &mut source.files,
+        &source.listing,
+        Some(moment),
+        None,
+    ));
+    source.warn_of_faults(&timeline);
+    timeline
+}
+
+/// The sources that cover `time`, and the ranges of all.
+fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
+    let (mut located, mut ranges) = (Vec::new(), Vec::new());
+    for mut source in sources {
+        // A backup can have weeks of tracks.
+        let (first, last) = source.bounds();
+        if !source.prefix.is_empty()
+            && (1..=last).contains(&first)
+            && !(first..=last).contains(&time)
+        {
+            ranges.push((first, last));
+            continue;
+        }
+        let mut timeline = scan(&mut source, Moment::Until(time));
+        if timeline.cuts.len() > 1 {
+            let positions: Vec<_> = timeline
+                .cuts
+                .iter()
+                .map(|cut| format!("{}{}", source.prefix, cut.before))
+                .collect();
+            return Err(format!("the clock was set back, and showed {} more than once: before the positions {}. Choose one with `kevy log`, and give --before", show(time), positions.join(" and ")).into());
+        }
+        // What follows the last frame of a data directory is not known for a time that is still to come.
+        timeline.cuts.retain(|_| last != u64::MAX || time <= now());
+        ranges.append(&mut timeline.ranges);
+        located.extend(timeline.cuts.pop().map(|cut| Located {
+            source,
+            cut,
+            is_named: false,
+        }));
+    }
+    Ok((located, show_ranges(ranges)))
+}
+
+pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> {
+    match covering(sources, time)? {
+        (located, ranges) if located.is_empty() => Err(format!(
+            "{} is not in the history, which covers {ranges}",
+            show(time)
+        )
+        .into()),
+        (located, _) => Ok(located),
+    }
+}
+
+/// The other tracks of a backup are cut at the time of that position.
+pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<Vec<Located>> {
+    let unknown = || {
+        format!(
+            "'{}' is not a position that can be restored. `kevy log` prints the positions",
+            text.escape_debug()
+        )
+    };
+    let found = sources.iter().enumerate().find_map(|(index, source)| {
+        Some((index, text.strip_prefix(&source.prefix)?.parse().ok()?))
+    });
+    let (index, position) = found.ok_or_else(unknown)?;
+    let mut source = sources.remove(index);
+    let mut timeline = scan(&mut source, Moment::Before(position));
+    let cut = timeline.cuts.pop().ok_or_else(|| {
+        format!(
+            "{}, and the history covers {}",
+            unknown(),
+            show_ranges(timeline.ranges)
+        )
+    })?;
+    let mut located = covering(sources, cut.time)
+        .map(|(others, _)| others)
+        .unwrap_or_default();
+    located.push(Located {
+        source,
+        cut,
+        is_named: true,
+    });
+    Ok(located)
+}
+
+impl Located {
+    fn restore(&mut self, opener: Option<&Opener>) -> Outcome<State> {
+        let files = &mut self.source.files;
+        files.progress = Some(Progress::new(
+            if opener.is_some() {
+                "restore: replaying"
+            } else {
+                "restore: comparing tracks"
+            },
+            0,
+        ));
+        Ok(at_once(restore(files, &self.cut, opener)).map_err(|fault| files.describe(&fault))?)
+    }
+}
+
+/// By prefix, the term and the offset of each copy that is whole. Without scopes there is only the empty prefix.
+fn ranks(state: &State) -> BTreeMap<String, Option<(u64, u64)>> {
+    let Some(copies) = state.copies() else {
+        let rank = state
+            .position()
+            .and_then(|at| Some((at.history.branch_of_entry(at.offset)?.epoch.0, at.offset)));
+        return [(String::new(), Some(rank.unwrap_or_default()))].into();
+    };
+    let positions = copies.0.iter().map(|(_, regions)| {
+        (
+            regions.stem().to_string(),
+            regions
+                .only()
+                .and_then(Contents::history)
+                .map(kevy_proto::domain::History::position),
+        )
+    });
+    positions
+        .map(|(stem, position)| (stem, position.map(|at| (at.term, at.offset))))
+        .collect()
+}
+
+/// Returns states without common keys.
+pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
+    if let [only] = &mut located[..]
+        && only.source.prefix.is_empty()
+    {
+        let state = only.restore(Some(opener))?;
+        for (stem, _) in ranks(&state).iter().filter(|(_, rank)| rank.is_none()) {
+            eprintln!(
+                "kevy: warning: this member had no complete copy of scope '{}' then. Restore that scope from its writer's directory",
+                shown(stem)
+            );
+        }
+        return Ok(vec![state]);
+    }
+    let (chosen, mut states) = (choose(&mut located)?, Vec::new());
+    for (index, track) in located
+        .iter_mut()
+        .enumerate()
+        .filter(|(index, _)| chosen.values().any(|of| of == index))
+    {
+        let mut state = track.restore(Some(opener))?;
+        // In byte order, the longest prefix of a key is the last.
+        retain(&mut state, |entry| {
+            chosen
+                .iter()
+                .rfind(|(stem, _)| entry.key().starts_with(stem.as_bytes()))
+                .is_some_and(|(_, of)| *of == index)
+        });
+        state.libraries.retain(|_| chosen.get("") == Some(&index));
+        states.push(state);
+    }
+    Ok(states)
+}
+
+/// By prefix, the track with the best copy.
+fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
+    const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
+    let all = located
+        .iter_mut()
+        .map(|track| Ok(ranks(&track.restore(None)?)))
+        .collect::<Outcome<Vec<_>>>()?;
+    if all.iter().any(|ranks| !ranks.keys().eq(all[0].keys())) {
+        return Err(format!("the members had different scopes then. {REMEDY}").into());
+    }
+    let best = |stem: &String| {
+        let copies = all
+            .iter()
+            .enumerate()
+            .filter_map(|(index, ranks)| Some((located[index].is_named, ranks[stem]?, index)));
+        let (.., index) = copies.max().ok_or_else(|| {
+            format!(
+                "no track has a complete copy of scope '{}' then. {REMEDY}",
+                shown(stem)
+            )
+        })?;
+        Ok((stem.clone(), index))
+    };
+    all[0].keys().map(best).collect()
+}
+
+fn shown(stem: &str) -> &str {
+    if stem.is_empty() { "*" } else { stem }
+}
+
+/// Removes the keys that `stays` does not accept.
+pub(super) fn retain(
+    state: &mut State,
+    mut stays: impl FnMut(&kevy_engine::keyspace::Entry) -> bool,
+) {
+    let Some(keyspace) = &mut state.keyspace else {
+        return;
+    };
+    for (database, key) in keyspace.keys_where(|_, entry| !stays(entry)) {
+        keyspace.in_database(database, |keyspace| keyspace.delete(&key));
+    }
+}

@@ -1,0 +1,30 @@
+//! Going back in time: the threads that keep a server's history, and the commands that copy and read it (docs/RECOVERY.md).
+
+mod compress;
+mod follow;
+mod keeper;
+mod locate;
+mod log;
+mod priority;
+mod remote;
+mod restore;
+mod source;
+mod time;
+mod verify;
+
+pub(crate) use follow::follow;
+pub(crate) use keeper::Keeper;
+pub(crate) use log::Log;
+pub(crate) use restore::Restore;
+pub(crate) use source::is_backup;
+pub(crate) use time::{parse_duration, show};
+pub(crate) use verify::verify;
+
+/// The commands only print their errors.
+pub(crate) type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
+
+/// Prints an error of a command.
+pub(crate) fn fail(error: &dyn std::error::Error) -> std::process::ExitCode {
+    eprintln!("kevy: {error}");
+    std::process::ExitCode::FAILURE
+}

@@ -1,0 +1,9 @@
+//! The scheduling class for work that can wait.
+
+#![expect(unsafe_code, reason = "rustix has no sched_setscheduler")]
+
+/// From now on any other thread that wakes up preempts the calling one. A sandbox may refuse that, which does no harm.
+pub(super) fn run_only_when_idle() {
+    // SAFETY: all zeros are a valid `sched_param`, and the call only reads it.
+    unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+}

@@ -1,0 +1,165 @@
+//! What the commands read: a data directory, or the tracks of a backup. Nothing here writes or locks.
+
+use super::Outcome;
+use super::time::show;
+use crate::transfer::Progress;
+use kevy_log::fs::{FileDisk, read_fault};
+use kevy_log::history::{Listing, Timeline};
+use kevy_log::{DirectoryFault, Disk, DiskAction, DiskFault, DiskResult, at_once};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+/// Marks the directory of a backup, and has the addresses of its servers.
+pub(super) const BACKUP_FILE: &str = "kevy.backup";
+/// Begins the name of a track: `track-<unix ms>-<server>`.
+pub(super) const TRACK_PREFIX: &str = "track-";
+/// So many files of a data directory are opened at once, so that its server cannot take them away.
+const MOST_HELD_FILES: usize = 512;
+
+pub(crate) fn is_backup(directory: &Path) -> bool {
+    directory.join(BACKUP_FILE).exists()
+}
+
+/// The names of a backup's tracks, the oldest first.
+pub(super) fn tracks(directory: &Path) -> io::Result<Vec<String>> {
+    let entries = directory.read_dir()?.collect::<io::Result<Vec<_>>>()?;
+    let names = entries
+        .iter()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names: Vec<_> = names
+        .filter(|name| name.starts_with(TRACK_PREFIX))
+        .collect();
+    names.sort();
+    Ok(names)
+}
+
+/// The history of one server.
+pub(super) struct Source {
+    /// What its positions begin with: nothing, or the name of its track and a colon.
+    pub(super) prefix: String,
+    pub(super) listing: Listing,
+    pub(super) files: Files,
+}
+
+pub(super) struct Files {
+    path: PathBuf,
+    held: BTreeMap<String, File>,
+    pub(super) progress: Option<Progress>,
+}
+
+impl Source {
+    pub(super) fn open_all(directory: &Path) -> Outcome<Vec<Self>> {
+        let mut sources = Vec::new();
+        if is_backup(directory) {
+            for track in tracks(directory)? {
+                sources.push(Self::open(&directory.join(&track), format!("{track}:"), 0)?);
+            }
+        } else {
+            sources.push(Self::open(directory, String::new(), MOST_HELD_FILES)?);
+        }
+        if sources.iter().all(|source| source.listing.names.is_empty()) {
+            return Err(format!("{} has no log. Name the data directory of a server with the log on, or that of `kevy backup --follow`", directory.display()).into());
+        }
+        Ok(sources)
+    }
+
+    pub(super) fn open(path: &Path, prefix: String, most_held: usize) -> Outcome<Self> {
+        let mut files = Files {
+            path: path.into(),
+            held: BTreeMap::new(),
+            progress: None,
+        };
+        let mut listing =
+            at_once(Listing::read(&mut files)).map_err(|fault| files.describe(&fault))?;
+        if path
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(kevy_log::ASIDE_PREFIX))
+        {
+            listing.end_with_last_frame();
+        }
+        let names = listing
+            .names
+            .iter()
+            .take(most_held)
+            .map(ToString::to_string);
+        files.held = names
+            .filter_map(|name| Some((name.clone(), File::open(path.join(name)).ok()?)))
+            .collect();
+        Ok(Self {
+            prefix,
+            listing,
+            files,
+        })
+    }
+
+    /// When its first state was, and up to when it is known to be complete, if that is known.
+    pub(super) fn bounds(&mut self) -> (u64, u64) {
+        at_once(self.listing.bounds(&mut self.files))
+    }
+
+    pub(super) fn warn_of_faults(&self, timeline: &Timeline) {
+        for fault in &timeline.faults {
+            eprintln!("kevy: warning: {}", self.files.describe(fault));
+        }
+    }
+}
+
+impl Files {
+    pub(super) fn describe(&self, fault: &DirectoryFault) -> String {
+        // The usual remedy is for a server that cannot start.
+        let what = if let DirectoryFault::Missing(name) = fault {
+            format!("{name} is missing")
+        } else {
+            fault.to_string()
+        };
+        format!("{}: {what}", self.path.display())
+    }
+}
+
+impl Disk for Files {
+    async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
+        let DiskAction::Read { offset, length } = action else {
+            unreachable!("a source is only read");
+        };
+        let bytes = if let Some(mut file) = self.held.get(file) {
+            let mut bytes = Vec::with_capacity(length);
+            file.seek(SeekFrom::Start(offset))
+                .and_then(|_| file.take(length as u64).read_to_end(&mut bytes))
+                .map_err(read_fault)?;
+            bytes.into()
+        } else {
+            FileDisk::new(&self.path).act(file, action)?
+        };
+        self.progress
+            .iter_mut()
+            .for_each(|progress| progress.advance(bytes.len() as u64, 0));
+        Ok(bytes)
+    }
+
+    async fn list(&mut self) -> Result<Vec<String>, DiskFault> {
+        FileDisk::new(&self.path).list().await
+    }
+}
+
+/// Joins those that overlap.
+pub(super) fn show_ranges(mut ranges: Vec<(u64, u64)>) -> String {
+    ranges.sort_unstable();
+    ranges.dedup_by(|later, earlier| {
+        let overlaps = later.0 <= earlier.1;
+        if overlaps {
+            earlier.1 = earlier.1.max(later.1);
+        }
+        overlaps
+    });
+    let texts: Vec<_> = ranges
+        .iter()
+        .map(|(from, to)| format!("{} to {}", show(*from), show(*to)))
+        .collect();
+    if texts.is_empty() {
+        "nothing".into()
+    } else {
+        texts.join(", and ")
+    }
+}
