@@ -132,14 +132,15 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupted> {
     }
     let mut registers = vec![0; REGISTERS];
     merge_into(&mut registers, bytes)?;
-    let mut dense = vec![0; dense::BYTES];
-    for (index, &count) in registers.iter().enumerate() {
-        dense::raise(&mut dense, Observation { index, count });
-    }
-    bytes.truncate(HEAD_BYTES);
-    bytes[ENCODING_AT] = Encoding::Dense as u8;
-    bytes.extend_from_slice(&dense);
+    set_dense(bytes, &registers);
     Ok(())
+}
+
+/// Makes one dense, with these registers in place of its own.
+pub(crate) fn set_dense(bytes: &mut Vec<u8>, registers: &[u8]) {
+    bytes.resize(HEAD_BYTES + dense::BYTES, 0);
+    bytes[ENCODING_AT] = Encoding::Dense as u8;
+    dense::pack(registers, &mut bytes[HEAD_BYTES..]);
 }
 
 /// Raises `registers` to those of `bytes`.
@@ -147,6 +148,10 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupted> {
 /// # Errors
 /// If the registers are corrupted.
 pub fn merge_into(registers: &mut [u8], bytes: &[u8]) -> Result<(), Corrupted> {
+    if encoding(bytes) == Some(Encoding::Dense) && registers.len() >= REGISTERS {
+        dense::merge_into(registers, &bytes[HEAD_BYTES..]);
+        return Ok(());
+    }
     let mut index = 0;
     each_run(bytes, |count, length| {
         let run = registers.get_mut(index..index + length).ok_or(Corrupted)?;
@@ -163,6 +168,11 @@ pub fn merge_into(registers: &mut [u8], bytes: &[u8]) -> Result<(), Corrupted> {
 /// # Errors
 /// If the registers are corrupted.
 pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
+    if encoding(bytes) == Some(Encoding::Dense) {
+        let mut registers = vec![0; REGISTERS];
+        merge_into(&mut registers, bytes)?;
+        return Ok(count_registers(&registers));
+    }
     let mut histogram = [0; estimate::VALUES];
     let mut registers = 0;
     each_run(bytes, |count, length| {
@@ -176,11 +186,19 @@ pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
 
 /// Estimates how many different elements `registers` have seen.
 pub fn count_registers(registers: &[u8]) -> i64 {
-    let mut histogram = [0; estimate::VALUES];
-    for &count in registers {
-        histogram[usize::from(count) % estimate::VALUES] += 1;
-    }
-    estimate::estimate(&histogram)
+    // Neighbours often hold the same, and increments of one counter would wait for each other.
+    let mut histograms = [[0; estimate::VALUES]; 8];
+    let (groups, rest) = registers.as_chunks::<8>();
+    let mut add = |counts: &[u8]| {
+        for (histogram, count) in histograms.iter_mut().zip(counts) {
+            histogram[usize::from(*count) % estimate::VALUES] += 1;
+        }
+    };
+    groups.iter().for_each(|group| add(group));
+    add(rest);
+    estimate::estimate(&core::array::from_fn(|value| {
+        histograms.iter().map(|of| of[value]).sum()
+    }))
 }
 
 /// The registers of a sparse one as runs, in the notation of `PFDEBUG DECODE`: value (0 for zeros), length, and whether it

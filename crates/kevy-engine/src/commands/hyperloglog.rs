@@ -215,12 +215,14 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         .string()?
         .map_or_else(hyperloglog::empty, <[u8]>::to_vec);
     if union.dense {
-        hyperloglog::make_dense(&mut bytes).map_err(corrupted)?;
-    }
-    for (index, &count) in union.registers.iter().enumerate() {
-        if count > 0 {
-            hyperloglog::raise(&mut bytes, Observation { index, count }, limit)
-                .map_err(corrupted)?;
+        // The union includes the key's own registers.
+        hyperloglog::set_dense(&mut bytes, &union.registers);
+    } else {
+        for (index, &count) in union.registers.iter().enumerate() {
+            if count > 0 {
+                hyperloglog::raise(&mut bytes, Observation { index, count }, limit)
+                    .map_err(corrupted)?;
+            }
         }
     }
     hyperloglog::forget_count(&mut bytes);

@@ -31,6 +31,56 @@ pub(super) fn raise(registers: &mut [u8], observation: Observation) -> bool {
     true
 }
 
+/// Raises `counts`, which has a byte for each register, to `registers`.
+///
+/// Each step is a loop without branches over a block, which the compiler turns into vector instructions.
+pub(super) fn merge_into(counts: &mut [u8], registers: &[u8]) {
+    const WORDS: usize = 64;
+    let blocks = registers.as_chunks::<{ WORDS * BITS }>().0;
+    for (counts, block) in counts
+        .as_chunks_mut::<{ WORDS * 8 }>()
+        .0
+        .iter_mut()
+        .zip(blocks)
+    {
+        // Each word gets eight registers in its low six bytes.
+        let mut words = [[0; 8]; WORDS];
+        for (at, word) in words[..WORDS - 1].iter_mut().enumerate() {
+            word.copy_from_slice(&block[at * BITS..][..8]);
+        }
+        words[WORDS - 1][..BITS].copy_from_slice(&block[(WORDS - 1) * BITS..]);
+        for word in &mut words {
+            *word = spread(u64::from_le_bytes(*word)).to_le_bytes();
+        }
+        for (count, held) in counts.iter_mut().zip(words.as_flattened()) {
+            *count = (*count).max(*held);
+        }
+    }
+}
+
+/// Gives each of the eight registers in the low 48 bits a byte of its own.
+fn spread(packed: u64) -> u64 {
+    let fours = (packed & 0x00ff_ffff) | (packed << 8 & 0x00ff_ffff_0000_0000);
+    let twos = (fours & 0x0000_0fff_0000_0fff) | (fours << 4 & 0x0fff_0000_0fff_0000);
+    (twos & 0x003f_003f_003f_003f) | (twos << 2 & 0x3f00_3f00_3f00_3f00)
+}
+
+/// Sets all `registers` to `counts`, none of which exceeds [`MAX`].
+pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
+    for (counts, packed) in counts
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .zip(registers.as_chunks_mut::<BITS>().0)
+    {
+        let ones = u64::from_le_bytes(*counts);
+        let twos = (ones & 0x003f_003f_003f_003f) | (ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0);
+        let fours = (twos & 0x0000_0fff_0000_0fff) | (twos >> 4 & 0x00ff_f000_00ff_f000);
+        let eight = (fours & 0x00ff_ffff) | (fours >> 8 & 0xffff_ff00_0000);
+        packed.copy_from_slice(&eight.to_le_bytes()[..BITS]);
+    }
+}
+
 /// All registers.
 pub(super) fn iter(registers: &[u8]) -> impl Iterator<Item = u8> {
     let (groups, _) = registers.as_chunks::<3>();
@@ -42,4 +92,25 @@ pub(super) fn iter(registers: &[u8]) -> impl Iterator<Item = u8> {
             c >> 2,
         ]
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_merged_and_packed_as_single_registers_are() {
+        let mut rng = kevy_proto::rng::Rng::from_seed(1);
+        let [one, mut expected] = [(); 2].map(|()| [(); BYTES].map(|()| rng.next_u64() as u8));
+        let mut counts = alloc::vec![0; REGISTERS];
+        merge_into(&mut counts, &one);
+        assert!(counts.iter().copied().eq(iter(&one)));
+        merge_into(&mut counts, &expected);
+        for (index, count) in iter(&one).enumerate() {
+            raise(&mut expected, Observation { index, count });
+        }
+        let mut packed = [0; BYTES];
+        pack(&counts, &mut packed);
+        assert_eq!(packed, expected);
+    }
 }
