@@ -34,6 +34,6 @@ pub use call::Host;
 pub use flags::ScriptFlags;
 pub use functions::{Libraries, Library, Registered};
 pub use libraries::sha1_digits;
-pub use outline::{CallSite, Outline, outline};
+pub use outline::{CallSite, Outline, outline, outline_library};
 pub use run::{Code, Ending, Outcome};
 pub use sandbox::Vm;

@@ -18,11 +18,20 @@ pub fn outline(source: &[u8]) -> Option<Outline> {
     parser::parse(code)
 }
 
+/// Outlines all functions of a library together; `None` if the analysis cannot tell what they call, or if they may keep state.
+#[doc(hidden)]
+#[must_use]
+pub fn outline_library(source: &[u8]) -> Option<Outline> {
+    let (_, code) = flags::of_library(source).ok()?;
+    parser::parse_library(code)
+}
+
 /// What a script can do in any run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outline {
     calls: Vec<CallSite>,
     may_loop: bool,
+    repeats_strings: bool,
 }
 
 /// A `redis.call` or `redis.pcall` in the source.
@@ -51,6 +60,13 @@ impl Outline {
     /// Whether it has a loop or defines a function. If not, each call site runs at most once.
     pub fn may_loop(&self) -> bool {
         self.may_loop
+    }
+
+    /// Whether it names `string.rep`, by which a short script can make a long value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn repeats_strings(&self) -> bool {
+        self.repeats_strings
     }
 }
 

@@ -19,7 +19,7 @@ const HARMLESS_FIELDS: &[&str] = &[
 ];
 const CONSTANT_PREFIXES: &[&str] = &["LOG_", "REDIS_VERSION", "REPL_"];
 
-const BINARY_OPERATORS: &[&str] = &[
+pub(super) const BINARY_OPERATORS: &[&str] = &[
     "+", "-", "*", "/", "%", "^", "..", "==", "~=", "<", "<=", ">", ">=", "and", "or",
 ];
 
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
                 }
             } else if self.accept(".") || self.accept(":") {
                 value.escape()?;
-                self.name()?;
+                self.repeats_strings |= self.name()? == "rep";
                 Value::Field
             } else if matches!(self.token, Token::String(_) | Reserved("(" | "{")) {
                 self.call(value)?;
@@ -128,7 +128,7 @@ impl<'a> Parser<'a> {
     }
 
     fn primary(&mut self) -> Option<Value<'a>> {
-        if self.accept_all(&[Name("unpack"), Reserved("("), Name("KEYS")]) {
+        if self.accept_all(&[Name("unpack"), Reserved("("), Name(self.keys)]) {
             if !self.accept(",") {
                 return self.expect(")").and(Some(Value::AllKeys));
             }
@@ -140,7 +140,7 @@ impl<'a> Parser<'a> {
                 let value = self.escaping_expression()?;
                 self.expect(")").and(Some(value.first()))
             }
-            Name("KEYS") => Some(Value::KeyTable),
+            Name(name) if name == self.keys => Some(Value::KeyTable),
             Name("redis" | "server") => {
                 self.expect(".")?;
                 let field = self.name()?;

@@ -1,10 +1,14 @@
 //! One recursive descent over Lua 5.1's grammar, which resolves names and collects call sites. Every `None` gives up.
 
 mod expressions;
+mod library;
+
+pub(super) use library::parse_library;
 
 use super::lexer::Token::{Name, Reserved};
 use super::lexer::{Lexer, Token};
 use super::{CallSite, Outline, Tail};
+use std::collections::BTreeMap;
 
 /// How deep blocks and expressions may nest.
 const DEPTH_MAX: usize = 64;
@@ -22,36 +26,9 @@ const HARMLESS_GLOBALS: &[&str] = &[
 const RECOGNISED_GLOBALS: &[&str] = &["KEYS", "ipairs", "pairs", "redis", "server", "unpack"];
 
 pub(super) fn parse(code: &[u8]) -> Option<Outline> {
-    let mut lexer = Lexer::new(code);
-    let mut parser = Parser {
-        token: lexer.next_token(),
-        lexer,
-        depth: 0,
-        scope: Vec::new(),
-        locals: Vec::new(),
-        calls: Vec::new(),
-        may_loop: false,
-    };
+    let mut parser = Parser::new(code, "KEYS");
     parser.statements()?;
-    require(parser.token == Token::End)?;
-    // Only now are all assignments known: one further down can run first, in a loop or a function.
-    let mut holds_key = Vec::new();
-    for value in parser.locals {
-        holds_key.push(value.is_key(&holds_key));
-    }
-    let calls = parser.calls.into_iter().map(|(command, list)| CallSite {
-        command: command.into(),
-        is_declared: list
-            .fixed
-            .iter()
-            .map(|value| value.is_key(&holds_key))
-            .collect(),
-        tail: list.tail,
-    });
-    Some(Outline {
-        calls: calls.collect(),
-        may_loop: parser.may_loop,
-    })
+    parser.finish()
 }
 
 struct Parser<'a> {
@@ -64,6 +41,52 @@ struct Parser<'a> {
     locals: Vec<Value<'a>>,
     calls: Vec<(&'a [u8], List<'a>)>,
     may_loop: bool,
+    repeats_strings: bool,
+    /// The name of the table of declared keys. It is empty where there is none.
+    keys: &'a str,
+    /// The locals at the top of a library, which outlive a call and so must not be assigned to. Each with whether a function uses it.
+    lasting: BTreeMap<usize, bool>,
+}
+
+impl<'a> Parser<'a> {
+    fn new(code: &'a [u8], keys: &'a str) -> Self {
+        let mut lexer = Lexer::new(code);
+        Self {
+            token: lexer.next_token(),
+            lexer,
+            depth: 0,
+            scope: Vec::new(),
+            locals: Vec::new(),
+            calls: Vec::new(),
+            may_loop: false,
+            repeats_strings: false,
+            keys,
+            lasting: BTreeMap::new(),
+        }
+    }
+
+    fn finish(self) -> Option<Outline> {
+        require(self.token == Token::End)?;
+        // Only now are all assignments known: one further down can run first, in a loop or a function.
+        let mut holds_key = Vec::new();
+        for value in self.locals {
+            holds_key.push(value.is_key(&holds_key));
+        }
+        let calls = self.calls.into_iter().map(|(command, list)| CallSite {
+            command: command.into(),
+            is_declared: list
+                .fixed
+                .iter()
+                .map(|value| value.is_key(&holds_key))
+                .collect(),
+            tail: list.tail,
+        });
+        Some(Outline {
+            calls: calls.collect(),
+            may_loop: self.may_loop,
+            repeats_strings: self.repeats_strings,
+        })
+    }
 }
 
 /// What is known of an expression.
@@ -194,7 +217,9 @@ impl<'a> Parser<'a> {
 
     fn assign(&mut self, target: Value<'a>) -> Option<()> {
         match target {
-            Value::Local(index) => self.locals[index] = Value::Unknown,
+            Value::Local(index) if !self.lasting.contains_key(&index) => {
+                self.locals[index] = Value::Unknown
+            }
             Value::Field => {}
             _ => return None,
         }
@@ -245,7 +270,7 @@ impl<'a> Parser<'a> {
                 Reserved("in"),
                 Name(iterator),
                 Reserved("("),
-                Name("KEYS"),
+                Name(self.keys),
                 Reserved(")"),
             ])
         });
@@ -264,7 +289,8 @@ impl<'a> Parser<'a> {
     fn function_statement(&mut self) -> Option<()> {
         let name = self.name()?;
         // Even where only a field of the local is assigned: a table is no key anyway.
-        self.assign(self.resolve(name)?)?;
+        let target = self.resolve(name)?;
+        self.assign(target)?;
         while self.accept(".") {
             self.name()?;
         }
@@ -282,34 +308,47 @@ impl<'a> Parser<'a> {
                 parser.declare("self", Value::Unknown)?;
             }
             parser.expect("(")?;
-            while !parser.accept(")") {
-                // Lua 5.1 gives a vararg function an implicit local.
-                let name = if parser.accept("...") {
-                    "arg"
-                } else {
-                    parser.name()?
-                };
-                parser.declare(name, Value::Unknown)?;
-                parser.accept(",");
-            }
-            parser.body()
+            parser.parameters_and_body()
         })
+    }
+
+    fn parameters_and_body(&mut self) -> Option<()> {
+        while !self.accept(")") {
+            // Lua 5.1 gives a vararg function an implicit local.
+            let name = if self.accept("...") {
+                "arg"
+            } else {
+                self.name()?
+            };
+            self.declare(name, Value::Unknown)?;
+            self.accept(",");
+        }
+        self.body()
     }
 }
 
 /// Scopes and tokens.
 impl<'a> Parser<'a> {
     fn declare(&mut self, name: &'a str, value: Value<'a>) -> Option<()> {
-        require(self.scope.len() < SCOPE_MAX && !RECOGNISED_GLOBALS.contains(&name))?;
+        require(
+            self.scope.len() < SCOPE_MAX
+                && name != self.keys
+                && !RECOGNISED_GLOBALS.contains(&name),
+        )?;
         self.scope.push((name, self.locals.len()));
         self.locals.push(value);
         Some(())
     }
 
-    fn resolve(&self, name: &str) -> Option<Value<'a>> {
+    fn resolve(&mut self, name: &str) -> Option<Value<'a>> {
         match self.scope.iter().rfind(|(local, _)| *local == name) {
             Some(&(_, index)) if self.locals[index] == Value::Dispatcher => Some(Value::Dispatcher),
-            Some(&(_, index)) => Some(Value::Local(index)),
+            Some(&(_, index)) => {
+                self.lasting
+                    .entry(index)
+                    .and_modify(|is_used| *is_used = true);
+                Some(Value::Local(index))
+            }
             None => HARMLESS_GLOBALS.contains(&name).then_some(Value::Unknown),
         }
     }
