@@ -64,6 +64,12 @@ pub enum Mutant {
     SplitUnit,
     /// Under `always` a reply does not wait until its frame is durable.
     ReplyBeforeSync,
+    /// The mail of a batch is posted part by part, not in the order of the requests.
+    UnsortedMail,
+    /// The mail of a unit does not wait for that of earlier batches.
+    OvertakingMail,
+    /// The reply to a listener does not wait for the mail of earlier batches.
+    UnfencedReply,
 }
 
 /// Gives `mutant` to the nodes that `simulate` starts on this thread.
@@ -85,6 +91,9 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::ShardAhead => Mutation::ShardAhead,
         Mutant::SeparateRecovery | Mutant::SplitUnit => Mutation::SplitUnit,
         Mutant::EarlyEpoch => Mutation::EarlyEpoch,
+        Mutant::UnsortedMail => Mutation::UnsortedMail,
+        Mutant::OvertakingMail => Mutation::OvertakingMail,
+        Mutant::UnfencedReply => Mutation::UnfencedReply,
         Mutant::ReplyBeforeSync => Mutation::ReplyBeforeSync,
         Mutant::UngroupedPipeline => Mutation::UngroupedPipeline,
         Mutant::WrongRefusal => Mutation::WrongRefusal,

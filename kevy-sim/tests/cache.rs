@@ -30,6 +30,7 @@ fn each_check_finds_its_mutant() {
         (Mutant::EvictsAnyKey, "lasting_keys_stay"),
         (Mutant::UnloggedEviction, "copies_are_equal"),
         (Mutant::SkippedInvalidation, "cache_is_invalidated"),
+        (Mutant::UnfencedReply, "invalidations_precede_replies"),
         (Mutant::StaleLibrary, "newest_function_runs"),
         (Mutant::MissedWakeUp, "jobs_are_done_once"),
     ] {

@@ -80,6 +80,27 @@ fn a_half_run_script_is_caught() {
     assert!(is_caught(Sabotage::HalfRunScript));
 }
 
+#[test]
+fn keyspace_events_of_batches_that_are_out_of_order_are_caught() {
+    for mutant in [
+        Mutant::UnsortedMail,
+        Mutant::OvertakingMail,
+        Mutant::UnfencedReply,
+    ] {
+        // Only even seeds have rounds with events.
+        let run = |number: u64| {
+            with_mutant(Some(mutant), || {
+                simulate(drawn(2 * number), &Run::default())
+            })
+        };
+        let mut violations = (0..100).filter_map(|number| run(number).violation);
+        assert!(
+            violations.any(|of| of.check == "serializability"),
+            "{mutant:?}"
+        );
+    }
+}
+
 /// In this seed a subscriber's blocking command times out while a message waits in its shard's mailbox.
 #[test]
 fn a_message_precedes_the_reply_of_a_later_timeout() {

@@ -5,6 +5,7 @@ mod seat;
 use crate::glommio_host::adaptation;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
+use crate::glommio_host::idleness::Idleness;
 use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::DOORBELL;
 use crate::glommio_host::probe;
@@ -266,7 +267,9 @@ fn run_shards(
     );
     let (gauges, _controller) = adaptation::start(bells, accepting.into(), plan.capacity())
         .map_err(StartError::while_doing("start a thread"))?;
-    let ends = (ports, gauges, polls);
+    let idleness =
+        Idleness::for_shards(&polls).map_err(StartError::while_doing("share pollers"))?;
+    let ends = (ports, gauges, polls.into_iter().zip(idleness).collect());
     let mut seats = seats(settings, common, &plan, ends, listeners, &doorbells);
     for seat in &mut seats {
         seat.config.election = member.election;

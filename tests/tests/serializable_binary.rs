@@ -7,7 +7,7 @@ use kevy_sim::checks::serializable::{blocked_clients, check};
 use kevy_sim::client::is_message;
 use kevy_sim::history::{History, Operation};
 use kevy_sim::reply::{Reply, Request, bulk, request};
-use kevy_sim::workloads::serializable::{Generator, Role};
+use kevy_sim::workloads::serializable::{EVENTS, Generator, Role};
 use kevy_tests::connection::{self, Connection};
 use kevy_tests::server::{Server, Spec, while_connections_move};
 use std::sync::{Barrier, Mutex, MutexGuard};
@@ -100,7 +100,15 @@ fn round(server: &Server, seed: u64) -> Vec<Operation> {
         let depth = [1, 1, 4, usize::MAX][rng.usize(..4)];
         (client, requests.chunks(depth).map(<[_]>::to_vec).collect())
     });
-    race(clients.collect());
+    let mut clients: Vec<_> = clients.collect();
+    if simple_clients > 0 && seed.is_multiple_of(5) {
+        coordinator.exchange(&[request(["CONFIG", "SET", "notify-keyspace-events", "KA"])]);
+        let mut listener = connect(CLIENTS + 2);
+        listener.exchange(&[request(["PSUBSCRIBE", EVENTS])]);
+        let requests = generator.event_listener(Role::Subscriber, 4 * ACTIONS);
+        clients.push((listener, requests.chunks(1).map(<[_]>::to_vec).collect()));
+    }
+    race(clients);
     if let Some((mut waiter, release)) = waiter {
         coordinator.exchange(&[release]);
         waiter.receive_all();

@@ -76,6 +76,8 @@ pub struct Startup {
     pub adaptive_shards: bool,
     /// `pin-shards`.
     pub pin_shards: bool,
+    /// `assumed-cores`; 0 if it is not set.
+    pub assumed_cores: u16,
     /// Files were named by `--include`, which would be read again behind a rewritten file.
     pub(crate) has_include_flag: bool,
 }
@@ -119,6 +121,7 @@ impl Default for Startup {
             overrides_threads: false,
             adaptive_shards: true,
             pin_shards: true,
+            assumed_cores: 0,
             has_include_flag: false,
         }
     }

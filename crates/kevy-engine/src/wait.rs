@@ -70,10 +70,10 @@ impl Awaited {
 }
 
 /// What waiters have in common for which the same values are of use.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterKind(Need);
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Need {
     Type(&'static str),
     /// With the idle time from which they claim entries.

@@ -11,6 +11,8 @@ const LONGEST_VALUE_BYTES: u64 = 1000;
 /// The first so many keys are those that a client keeps copies of.
 const TRACKED_KEYS: u64 = 24;
 const LASTING_KEYS: usize = 12;
+/// So many keys always have the same value.
+const TWINS: u64 = 6;
 
 fn key(rng: &mut Rng, count: u64) -> String {
     format!("cached:{}", rng.below(count))
@@ -61,7 +63,7 @@ pub(super) async fn fill(mut user: User) {
     }
 }
 
-/// Reads keys again although it has copies. Batches do not run while it is connected, so it comes and goes.
+/// Reads keys again although it has copies. Batches take tickets only while a client tracks, so it comes and goes.
 pub(super) async fn track(mut user: User) {
     while user.goes_on(500).await {
         user.client = None;
@@ -85,16 +87,7 @@ async fn read_tracked(user: &mut User, copies: &mut BTreeMap<Vec<u8>, Reply>) ->
     let reads = keys.iter().map(|key| request(["GET", key])).collect();
     let values = user.ask(reads).await?;
     for (at, (key, value)) in keys.into_iter().zip(values).enumerate() {
-        for (_, push) in user.pushes.iter().filter(|(before, _)| *before == at) {
-            let Reply::Push(parts) = push else { continue };
-            match parts.get(1).and_then(elements) {
-                Some(keys) => copies.retain(|of, _| {
-                    keys.iter()
-                        .all(|key| key.as_bytes().is_none_or(|key| key[..] != of[..]))
-                }),
-                None => copies.clear(),
-            }
-        }
+        invalidate(user, at, copies);
         if (copies.insert(key.clone().into(), value.clone())).is_some_and(|copy| copy != value) {
             user.play.accuse(
                 "cache_is_invalidated",
@@ -103,6 +96,68 @@ async fn read_tracked(user: &mut User, copies: &mut BTreeMap<Vec<u8>, Reply>) ->
         }
     }
     Some(())
+}
+
+/// Drops the copies that were invalidated right before the reply at this place of the last pipeline.
+fn invalidate(user: &User, at: usize, copies: &mut BTreeMap<Vec<u8>, Reply>) {
+    for (_, push) in user.pushes.iter().filter(|(before, _)| *before == at) {
+        let Reply::Push(parts) = push else { continue };
+        match parts.get(1).and_then(elements) {
+            Some(keys) => copies.retain(|of, _| {
+                keys.iter()
+                    .all(|key| key.as_bytes().is_none_or(|key| key[..] != of[..]))
+            }),
+            None => copies.clear(),
+        }
+    }
+}
+
+/// Gives all twins a new value in one command.
+pub(super) async fn write_twins(mut user: User) {
+    while user.goes_on(10).await {
+        let value = user.rng.next_u64().to_string();
+        let pairs = (0..TWINS).flat_map(|at| [format!("twin:{at}"), value.clone()]);
+        user.ask(vec![request(["MSET".to_owned()].into_iter().chain(pairs))])
+            .await;
+    }
+}
+
+/// Whoever reads the new value of one twin must have been told that its copies of the others are old.
+pub(super) async fn track_twins(mut user: User) {
+    // The first part of the work has times without tracking.
+    crate::world::sleep(super::WORK / 3).await;
+    let mut copies = BTreeMap::new();
+    while user.goes_on(2).await {
+        if user.client.is_none() {
+            copies.clear();
+            user.ask(vec![
+                request(["HELLO", "3"]),
+                request(["CLIENT", "TRACKING", "ON"]),
+            ])
+            .await;
+            continue;
+        }
+        let keys: Vec<_> = (0..=user.rng.below(2))
+            .map(|_| format!("twin:{}", user.rng.below(TWINS)))
+            .collect();
+        let values = user
+            .ask(keys.iter().map(|key| request(["GET", key])).collect())
+            .await;
+        for (at, (key, value)) in keys.into_iter().zip(values.unwrap_or_default()).enumerate() {
+            invalidate(&user, at, &mut copies);
+            // A twin may have been evicted.
+            if value.as_bytes().is_none() {
+                continue;
+            }
+            if copies.values().any(|copy| *copy != value) {
+                user.play.accuse(
+                    "invalidations_precede_replies",
+                    format!("{key} is {value:?} beside the copies {copies:?}"),
+                );
+            }
+            copies.insert(key.into(), value);
+        }
+    }
 }
 
 pub(super) async fn load_libraries(mut user: User) {

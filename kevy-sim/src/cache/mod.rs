@@ -165,6 +165,8 @@ async fn work(play: Rc<Play>) {
     tasks.spawn(clients::track(next(3)));
     tasks.spawn(clients::load_libraries(next(4)));
     tasks.spawn(clients::call_functions(next(5)));
+    tasks.spawn(clients::write_twins(next(6)));
+    tasks.spawn(clients::track_twins(next(7)));
     if play.is_volatile() {
         tasks.spawn(jobs::run(Rc::clone(&play)));
     }

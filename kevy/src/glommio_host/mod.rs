@@ -20,6 +20,7 @@ pub(crate) mod disk;
 mod disk_thread;
 pub(crate) mod entropy;
 pub(crate) mod executor;
+pub(crate) mod idleness;
 mod keep_alive;
 pub(crate) mod listener;
 pub(crate) mod mesh;
@@ -81,6 +82,7 @@ pub(crate) struct HostParts {
     pub(crate) runtime: Runtime,
     /// The poller that the shard's doorbell rings.
     pub(crate) poll: Poll,
+    pub(crate) idleness: idleness::Idleness,
     /// The sockets this shard accepts from.
     pub(crate) listeners: Vec<Listener>,
     /// The connections of the process's clients.
@@ -103,6 +105,8 @@ pub(crate) struct HostParts {
     pub(crate) clock: HostClock,
     /// Whether there are enough cores to poll at all.
     pub(crate) may_spin: bool,
+    /// Whether work is routed as for fewer cores than shards.
+    pub(crate) shares_cores: bool,
     /// The data directory, if there is one.
     pub(crate) directory: Option<PathBuf>,
     /// The end of the log, which all shards share.
@@ -134,6 +138,7 @@ pub(crate) struct GlommioHost {
     /// None with fewer cores than shards: they would wait for each other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
+    shares_cores: bool,
     /// The last wait found nothing to do at first.
     has_slept: bool,
     turn_began: kevy_proto::time::Instant,
@@ -149,6 +154,15 @@ impl GlommioHost {
         let outstanding = Outstanding::default();
         let directory = parts.directory.as_deref();
         let connecting = Connecting::new(parts.mesh.bell(), parts.tcp_keepalive);
+        let mut network = Network::new(
+            parts.poll,
+            parts.listeners,
+            (parts.count, parts.balancer),
+            parts.links,
+            connecting,
+            parts.mesh.shards(),
+        )?;
+        network.idleness = parts.idleness;
         Ok(Self {
             disk_thread: directory
                 .filter(|_| parts.runtime == Runtime::Threads)
@@ -163,14 +177,7 @@ impl GlommioHost {
                 .map(|_| Syncer::start(parts.mesh.bell(), &parts.segment.sync_thread))
                 .transpose()?,
             segment: parts.segment,
-            network: Network::new(
-                parts.poll,
-                parts.listeners,
-                (parts.count, parts.balancer),
-                parts.links,
-                connecting,
-                parts.mesh.shards(),
-            )?,
+            network,
             mesh: parts.mesh,
             clock: parts.clock,
             outstanding,
@@ -185,6 +192,7 @@ impl GlommioHost {
             spread: None,
             moderation: parts.may_spin.then(Moderation::new),
             has_reported_stop: false,
+            shares_cores: parts.shares_cores,
             has_slept: false,
             turn_began: parts.clock.monotonic(),
             disk_driven: Instant::now(),
@@ -203,7 +211,12 @@ impl Transport for GlommioHost {
         if self.outstanding.any() {
             self.drive_disk().await;
         }
-        self.wait_for_events(patience, events).await
+        let has_work =
+            patience.none || patience.expects_messages || patience.deadline <= self.turn_began;
+        self.network.idleness.begin_wait(has_work);
+        let waited = self.wait_for_events(patience, events).await;
+        self.network.idleness.end_wait(!events.is_empty());
+        waited
     }
 
     fn receive_bytes(&mut self, slot: Slot, buffer: &mut [u8]) -> Received {
@@ -275,7 +288,11 @@ impl Transport for GlommioHost {
 
 impl Mesh for GlommioHost {
     fn shares_cores(&self) -> bool {
-        self.moderation.is_none()
+        self.shares_cores
+    }
+
+    fn retain_busy(&self, shards: &mut Vec<ShardId>) {
+        self.network.idleness.retain_busy(shards);
     }
 
     fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message> {

@@ -13,6 +13,7 @@ use super::connecting::{Connecting, Made};
 pub(crate) use super::count::ConnectionCount;
 use super::count::Counted;
 use super::descriptors::Reserve;
+use super::idleness::Idleness;
 use super::listener::Listener;
 use super::read_ahead::{AHEAD_BYTES, Ahead, FEWEST_CONNECTIONS, ReadAhead};
 use super::socket::{end_stream, retry};
@@ -124,6 +125,7 @@ pub(crate) struct Network {
     connecting: Connecting,
     reserve: Reserve,
     read_ahead: ReadAhead,
+    pub(super) idleness: Idleness,
 }
 
 impl Network {
@@ -163,6 +165,7 @@ impl Network {
             connecting,
             reserve: Reserve::new(shards, has_peers),
             read_ahead: ReadAhead::default(),
+            idleness: Idleness::default(),
         };
         network.watch_listeners()?;
         Ok(network)
@@ -191,6 +194,9 @@ impl Network {
             _ if !events.is_empty() => Duration::ZERO,
             Some(at) => timeout.min(at.saturating_duration_since(Instant::now())),
             None => timeout,
+        };
+        let Some(timeout) = self.idleness.await_events(timeout, !events.is_empty()) else {
+            return Ok(());
         };
         match self.poll.poll(&mut self.ready, Some(timeout)) {
             Ok(()) => self.report_ready(events),

@@ -5,6 +5,7 @@ use crate::glommio_host::adaptation::Gauge;
 use crate::glommio_host::balance::Balancer;
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
+use crate::glommio_host::idleness::Idleness;
 use crate::glommio_host::listener::share_with_first;
 use crate::glommio_host::mesh::{Doorbell, MeshPort};
 use crate::glommio_host::network::ConnectionCount;
@@ -48,7 +49,7 @@ pub(super) fn seats(
     settings: &Arc<Settings>,
     common: &Common,
     plan: &Plan,
-    (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<Poll>),
+    (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<(Poll, Idleness)>),
     mut listeners: ListenersByShard,
     doorbells: &Arc<[Doorbell]>,
 ) -> Vec<Seat> {
@@ -67,7 +68,9 @@ pub(super) fn seats(
         held_bytes: None,
     };
     let ends = ports.into_iter().zip(gauges).zip(polls).zip(links);
-    for ((id, (((mesh, gauge), poll), links)), listeners) in (0..).zip(ends).zip(listeners) {
+    for ((id, (((mesh, gauge), (poll, idleness)), links)), listeners) in
+        (0..).zip(ends).zip(listeners)
+    {
         seats.push(Seat {
             parts: HostParts {
                 runtime: common.runtime,
@@ -83,6 +86,8 @@ pub(super) fn seats(
                 mesh,
                 clock,
                 may_spin: plan.may_spin(),
+                shares_cores: plan.shares_cores(),
+                idleness,
                 directory: Some(PathBuf::from(&settings.server.dir)),
                 segment: Arc::clone(&segment),
             },

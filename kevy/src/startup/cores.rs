@@ -13,6 +13,8 @@ pub(crate) struct Plan {
     /// Less than the usable cores where a container has a quota.
     parallelism: usize,
     shards: usize,
+    /// `assumed-cores`; 0 if it is not set.
+    assumed_cores: usize,
     /// The cores of the first shards. The others have none.
     cores: Vec<(usize, Claim)>,
 }
@@ -26,6 +28,7 @@ impl Plan {
     pub(crate) fn new(settings: &Settings, startup: &Startup) -> Self {
         let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
         let mut plan = Self::unpinned(usable_cores(), parallelism, settings.server.threads.into());
+        plan.assumed_cores = startup.assumed_cores.into();
         if !startup.pin_shards {
             return plan;
         }
@@ -49,6 +52,7 @@ impl Plan {
             parallelism,
             shards,
             cores: Vec::new(),
+            assumed_cores: 0,
         }
     }
 
@@ -78,6 +82,14 @@ impl Plan {
     /// Whether there are enough cores for shards to poll.
     pub(crate) fn may_spin(&self) -> bool {
         self.shards <= self.parallelism
+    }
+
+    /// Whether shards outnumber the cores, so that none gains by handing work to another.
+    pub(crate) fn shares_cores(&self) -> bool {
+        match self.assumed_cores {
+            0 => !self.may_spin(),
+            cores => self.shards > cores,
+        }
     }
 }
 

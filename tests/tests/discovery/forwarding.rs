@@ -362,3 +362,22 @@ fn libraries_that_have_swapped_function_names_reach_a_member_that_was_down() {
     await_call(&members, "f", "b");
     await_call(&members, "g", "a");
 }
+
+#[test]
+fn own_keys_run_in_batches_between_forwarded_ones() {
+    let members = start();
+    let mut client = members.connect(B);
+    let key = |n| format!("{}:{}", if n % 64 < 60 { "auth" } else { "own" }, n % 64);
+    let requests = (0..256).flat_map(|n| request(&["INCR", &key(n)]));
+    client.send(&requests.collect::<Vec<_>>()).unwrap();
+    for n in 0..256 {
+        assert_eq!(client.read().unwrap(), Reply::Integer(1 + n / 64));
+    }
+    assert!(client.run("WAIT 0 0").error().starts_with("CROSSSCOPE"));
+    assert!(
+        client
+            .run("INFO stats")
+            .text()
+            .contains("requests_batched:240\r\n")
+    );
+}

@@ -13,6 +13,7 @@ mod notifications;
 mod pipelines;
 mod protocol;
 mod redis_conf;
+mod routing;
 mod starting;
 mod tracking;
 

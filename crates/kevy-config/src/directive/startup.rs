@@ -36,6 +36,23 @@ pub(super) static ROWS: &[Directive<Startup>] = &[
     },
     Directive {
         section: "server",
+        key: "assumed_cores",
+        name: "assumed-cores",
+        kind: Kind::Integer {
+            min: 0,
+            max: u16::MAX as i64,
+            unit: "",
+            field: Field {
+                read: |startup| Some(startup.assumed_cores.into()),
+                write: |startup, count| startup.assumed_cores = count as u16,
+            },
+        },
+        live: Live::Immutable,
+        about: "For tests: route work as on a loaded machine with this many cores, so with all shards active. 0: use the real cores.",
+        ..blank()
+    },
+    Directive {
+        section: "server",
         key: "databases",
         name: "databases",
         kind: Kind::Integer {

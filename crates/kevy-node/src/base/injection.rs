@@ -98,6 +98,12 @@ pub enum Mutation {
     StaleAddress,
     /// A session moves while the shards are asked about their clients.
     MoveDuringQuestion,
+    /// The mail of a batch is posted part by part, not in the order of the requests.
+    UnsortedMail,
+    /// The mail of a unit does not wait for that of earlier batches.
+    OvertakingMail,
+    /// The reply to a listener does not wait for the mail of earlier batches.
+    UnfencedReply,
 }
 
 type IsContended = dyn FnMut(&[ShardId]) -> bool;

@@ -7,6 +7,7 @@ pub mod events;
 mod injection;
 mod memory;
 pub mod process;
+mod sharing;
 mod signals;
 mod spread;
 mod time;
@@ -15,6 +16,7 @@ pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig};
 pub use connection::{Door, FitClients, Peer, Slot};
 pub(crate) use events::NodeEvent;
 pub use injection::{Injection, Mutation};
+pub(crate) use sharing::Sharing;
 pub(crate) use signals::Kill;
 pub use signals::{ScriptSignals, SlowScript};
 pub use spread::{Load, Spread};
@@ -174,7 +176,7 @@ impl Env {
     pub(crate) fn read_startup(&mut self) {
         let startup = self.startup.lock();
         let eviction = startup.eviction;
-        self.is_adaptive = startup.adaptive_shards;
+        self.is_adaptive = startup.adaptive_shards && startup.assumed_cores == 0;
         self.client_memory_bytes = eviction.clients.bytes(self.settings.server.maxmemory);
         self.eviction = eviction;
     }

@@ -1,10 +1,11 @@
 //! Sessions that wait for keys: their deadlines, and how their waits end (decision 0006).
 
+use super::mail::{Address, Mail};
 use super::session::{Session, State};
 use super::{Clients, Leftover};
 use crate::base::{Env, Slot};
 use crate::metrics::Metrics;
-use crate::store::{BlockedRequest, DatabaseKey, KeyRef, Stores};
+use crate::store::{BlockedRequest, DatabaseKey, KeyRef};
 use bytes::BytesMut;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply};
@@ -26,8 +27,8 @@ pub(super) struct Blocking {
     deadlines: BTreeSet<(Instant, Slot)>,
     /// Each blocked session holds a clone, so they are counted however their waits end.
     counter: Arc<()>,
-    /// Changed keys that have waiters, in the order of the changes.
-    ready: VecDeque<(ShardId, DatabaseKey)>,
+    /// Changed keys that have waiters, in the order of the changes. Each has the offset of its change in a batch.
+    ready: VecDeque<(ShardId, DatabaseKey, u32)>,
 }
 
 impl Blocking {
@@ -37,13 +38,13 @@ impl Blocking {
         }
     }
 
-    pub(super) fn note_ready(&mut self, id: ShardId, key: KeyRef<'_>) {
+    pub(super) fn note_ready(&mut self, id: ShardId, key: KeyRef<'_>, offset: u32) {
         if self
             .ready
             .back()
-            .is_none_or(|(_, last)| last.borrowed() != key)
+            .is_none_or(|(_, last, _)| last.borrowed() != key)
         {
-            self.ready.push_back((id, key.owned()));
+            self.ready.push_back((id, key.owned(), offset));
         }
     }
 
@@ -67,7 +68,7 @@ impl Blocked {
     /// What its request and its places in the stores take, by estimate.
     pub(super) fn memory_bytes(&self) -> usize {
         /// A queue of one waiter, and its share of the tables.
-        const KEY_BYTES: usize = 400;
+        const KEY_BYTES: usize = 600;
         let words = self
             .waiter
             .iter()
@@ -116,12 +117,16 @@ impl Clients {
 
     /// The next changed key that has waiters.
     pub(crate) fn poll_ready_key(&mut self) -> Option<(ShardId, DatabaseKey)> {
-        self.blocking.ready.pop_front()
+        let (id, key, offset) = self.blocking.ready.pop_front()?;
+        self.post.position.ready_at = self.post.position.ready_at.max(Some(offset));
+        Some((id, key))
     }
 
     /// The waiters of these keys cannot be served now.
     pub(crate) fn postpone_ready_keys(&mut self, keys: Vec<(ShardId, DatabaseKey)>) {
-        self.blocking.ready.extend(keys);
+        self.blocking
+            .ready
+            .extend(keys.into_iter().map(|(id, key)| (id, key, 0)));
     }
 
     /// The reply of a blocked session has come.
@@ -131,12 +136,12 @@ impl Clients {
         metrics: &Metrics,
         connection: ConnectionId,
         reply: BytesMut,
-        took: Duration,
+        took: Option<Duration>,
     ) {
         let Some(&slot) = self.connections.get(&connection) else {
             return;
         };
-        if let Some(session) = self.session(slot)
+        if let Some((session, took)) = self.session(slot).zip(took)
             && let Some(waiter) = session
                 .blocked
                 .as_ref()
@@ -211,7 +216,13 @@ impl Clients {
             Encoder::new(&mut reply, session.client.version).error(error);
             metrics.stats().count_error(error);
         }
-        self.unblock(env, slot, reply);
+        if session.is_listening() {
+            // Messages that were published earlier may still be in the mail, and precede this reply.
+            let served = Mail::Served(session.id, reply, None);
+            self.mail(Address::Shard(env.id()), served);
+        } else {
+            self.unblock(env, slot, reply);
+        }
         true
     }
 
@@ -228,16 +239,7 @@ impl Clients {
     }
 
     /// Unblocks sessions whose time is over.
-    pub(crate) fn end_overdue_waits(
-        &mut self,
-        env: &mut Env,
-        metrics: &mut Metrics,
-        stores: &Stores,
-    ) {
-        // A message published before the timeout precedes the timeout's reply.
-        if self.blocking_deadline().is_some() && self.has_mail(env) {
-            self.deliver_mail(env, metrics, stores);
-        }
+    pub(crate) fn end_overdue_waits(&mut self, env: &mut Env, metrics: &mut Metrics) {
         while self
             .blocking_deadline()
             .is_some_and(|deadline| deadline <= env.now().monotonic)

@@ -5,7 +5,6 @@ use super::mail::{Address, Mail};
 use super::tracking::Invalidation;
 use crate::base::{Env, Mutation};
 use crate::store::{KeyRef, Stores, key_of};
-use bytes::Bytes;
 use kevy_engine::Command;
 use kevy_engine::keyspace::is_staging_key;
 use kevy_engine::number::parse_i64;
@@ -13,16 +12,15 @@ use kevy_proto::command::Flags;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::log::{Scoped, split_effect};
 use kevy_proto::resp::Args;
-use std::collections::BTreeMap;
 
-/// Changed keys with their causes, by listener and prefix. As in Redis, each prefix gets one message for a whole pipeline.
-pub(super) type Broadcasts = BTreeMap<(ConnectionId, Bytes), BTreeMap<Bytes, Option<ConnectionId>>>;
+/// How many tracked keys one step invalidates after `tracking-table-max-keys` was lowered.
+const VICTIMS_PER_STEP: usize = 1000;
 
 impl Clients {
     /// Puts the settings into force in a store that is latched.
     pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
         stores.get(id).configure(env.settings(), env.eviction());
-        self.shrink_tracking_table(env, stores, id);
+        self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
     }
 
     /// Tells whoever watches, caches or waits for keys of the effects collected, which concern the store `id`, and clears them.
@@ -134,7 +132,7 @@ impl Clients {
         if store.waiters.awaits(key, effect)
             && !(env.is_mutant(Mutation::MissedWakeUp) && effect.at(0) == b"XADD")
         {
-            self.blocking.note_ready(id, key);
+            self.blocking.note_ready(id, key, self.post.position.offset);
         }
         if is_beside_entries(effect) {
             return store.watches.hit_beside_entries(key);
@@ -149,12 +147,11 @@ impl Clients {
 
         // As in Redis, caches know no databases.
         let key = key.key;
-        for (listener, prefix) in store.tracking.listeners(key) {
-            let changed = self
-                .broadcasts
-                .entry((listener, prefix.clone()))
-                .or_default();
-            changed.insert(Bytes::copy_from_slice(key), cause);
+        for (prefix, listeners) in store.tracking.listeners(key) {
+            self.broadcasts
+                .entry(prefix.clone())
+                .or_default()
+                .add(key, cause, listeners);
         }
         self.invalidate_readers(stores, id, key, cause);
     }
@@ -174,7 +171,7 @@ impl Clients {
             .waiters
             .keys()
             .filter(|key| is_replaced(key.borrowed()));
-        awaited.for_each(|key| self.blocking.note_ready(id, key.borrowed()));
+        awaited.for_each(|key| self.blocking.note_ready(id, key.borrowed(), 0));
     }
 
     /// Tells every client that tracks keys to forget all of them.
@@ -204,22 +201,36 @@ impl Clients {
         for key in positions.into_iter().map(|position| args.at(position)) {
             let id = env.map().owner_of_key(key);
             stores.get(id).tracking.add_reader(key, reader);
-            self.shrink_tracking_table(env, stores, id);
+            self.shrink_tracking_table(env, stores, id, 1);
         }
     }
 
-    /// Invalidates keys until a store remembers no more than its share of `tracking-table-max-keys`.
-    fn shrink_tracking_table(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
+    /// Takes a bounded step towards a small tracking table in this shard's latched store. Returns whether more steps are due.
+    pub(crate) fn tend_tracking_table(&mut self, env: &Env, stores: &mut Stores) -> bool {
+        let has_victims = self.shrink_tracking_table(env, stores, env.id(), VICTIMS_PER_STEP);
+        stores.own().tracking.shrink() || has_victims
+    }
+
+    /// Invalidates up to `most` keys while a store has more than its share of `tracking-table-max-keys`. Returns whether it may still have.
+    fn shrink_tracking_table(
+        &mut self,
+        env: &Env,
+        stores: &mut Stores,
+        id: ShardId,
+        most: usize,
+    ) -> bool {
         let (limit, shards) = (
             env.settings().server.tracking_table_max_keys,
             u64::from(env.shards()),
         );
         let share = limit / shards + u64::from(u64::from(id.0) < limit % shards);
-        while limit > 0
-            && let Some(key) = stores.get(id).tracking.victim_above(share as usize)
-        {
-            self.invalidate_readers(stores, id, &key, None);
-        }
+        limit > 0
+            && (0..most).all(|_| {
+                let victim = stores.get(id).tracking.victim_above(share as usize);
+                victim
+                    .inspect(|key| self.invalidate_readers(stores, id, key, None))
+                    .is_some()
+            })
     }
 
     fn invalidate_readers(
@@ -241,20 +252,6 @@ impl Clients {
                 cause,
             };
             self.mail(Address::Readers, Mail::Invalidation(invalidation));
-        }
-    }
-
-    /// Tells those who listen for prefixes what has changed.
-    pub(super) fn mail_broadcasts(&mut self) {
-        while let Some(((listener, _), keys)) = self.broadcasts.pop_first() {
-            let keys: Vec<_> = keys.into_iter().collect();
-            if self.redirect_invalidation(listener, &keys, true) {
-                continue;
-            }
-            self.mail(
-                Address::Connection(listener),
-                Mail::Invalidation(Invalidation::Broadcast { listener, keys }),
-            );
         }
     }
 }

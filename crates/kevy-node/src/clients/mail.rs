@@ -3,29 +3,23 @@
 //! A unit posts all of its mail at once, before it releases its latches. So every shard receives mail in the order in which
 //! the units took effect, which queues between pairs of shards cannot give.
 //!
-//! A session that moves to another shard is mail too. Addresses are resolved under the lock that a move takes, so each piece of
-//! mail finds its session exactly once: on the old shard before the move, or on the new one behind the session.
+//! The parts of a batch run side by side, so their mail is put in order first ([`tickets`](super::tickets)).
 
 use super::Clients;
+use super::mailboxes::MAILBOX_BYTES;
 use super::session::Session;
 use super::subscriptions::Publication;
+use super::tickets::Position;
 use super::tracking::Invalidation;
-use crate::base::{Env, Mutation, Slot};
+use super::tracking::broadcast::Broadcast;
+use crate::base::{Env, Slot};
 use crate::metrics::Metrics;
 use crate::store::{Dependencies, Stores};
 use bytes::{Bytes, BytesMut};
-use crossbeam_utils::CachePadded;
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 use kevy_proto::ids::{ConnectionId, ShardId};
-use parking_lot::Mutex;
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
-
-/// With so much mail for one turn of a shard, no shard reads from clients. A turn sends a subscriber no more than its socket takes.
-const MAILBOX_BYTES: usize = 1024 * 1024;
 
 /// Something for sessions of one shard.
 #[derive(Debug)]
@@ -37,9 +31,17 @@ pub(crate) enum Mail {
     /// Encoded messages for one connection.
     Push(ConnectionId, BytesMut),
     Invalidation(Invalidation),
+    /// Changed keys of a prefix for which `listener` listens. `to` is the listener, or the connection that it redirects to.
+    Broadcast {
+        listener: ConnectionId,
+        to: ConnectionId,
+        keys: Arc<Broadcast>,
+    },
+    /// A session has got all mail that precedes the replies behind its fence of this number.
+    Fence(ConnectionId, u64),
     MonitorLine(Bytes),
-    /// The reply of a blocked client, and how long it took to make.
-    Served(ConnectionId, BytesMut, Duration),
+    /// The reply of a blocked client, and how long its command took if that has run.
+    Served(ConnectionId, BytesMut, Option<Duration>),
     /// A session of another shard, which is the receiver's from now on.
     Session(Box<Session>),
 }
@@ -58,12 +60,13 @@ pub(crate) enum Address {
 
 impl Mail {
     /// By estimate.
-    fn len_bytes(&self) -> usize {
+    pub(super) fn len_bytes(&self) -> usize {
         let payload = match self {
             Self::Publication(publication, _) | Self::Relay(publication) => {
                 publication.channel.len() + publication.message.len()
             }
-            Self::Invalidation(_) | Self::Session(_) => 0,
+            Self::Invalidation(_) | Self::Session(_) | Self::Fence(..) => 0,
+            Self::Broadcast { keys, .. } => keys.len_bytes(),
             Self::MonitorLine(line) => line.len(),
             Self::Served(_, reply, _) | Self::Push(_, reply) => reply.len(),
         };
@@ -71,155 +74,16 @@ impl Mail {
     }
 }
 
-/// The mail of all shards. Backpressure bounds it.
+/// Mail that is in no mailbox yet.
 #[derive(Debug)]
-pub(crate) struct Mailboxes {
-    routes: CachePadded<Mutex<Routes>>,
-    has_mail: Box<[CachePadded<AtomicBool>]>,
-}
-
-/// The mailboxes, and which of them each session has.
-#[derive(Debug, Default)]
-struct Routes {
-    boxes: Vec<Mailbox>,
-    /// The shards of the sessions that are not on the shard that their ids name.
-    homes: HashMap<ConnectionId, ShardId, FixedState>,
-    /// How often a session has moved.
-    moves: u64,
-    /// Messages between shards that concern all sessions, and are not handled yet.
-    sweeps: usize,
-}
-
-#[derive(Debug, Default)]
-struct Mailbox {
-    mail: Vec<(Mail, Dependencies)>,
-    /// With what was delivered in the present turn.
-    bytes: usize,
-}
-
-impl Mailboxes {
-    pub(crate) fn new(shards: u16) -> Self {
-        Self {
-            routes: Mutex::new(Routes {
-                boxes: (0..shards).map(|_| Mailbox::default()).collect(),
-                ..Routes::default()
-            })
-            .into(),
-            has_mail: (0..shards).map(|_| CachePadded::default()).collect(),
-        }
-    }
-
-    /// Locks the mailboxes. No receiver sees any of the new mail until all of it is in.
-    fn open<'a>(&'a self, env: &'a mut Env, stores: &'a Stores) -> Posting<'a> {
-        Posting {
-            routes: self.routes.lock(),
-            has_mail: &self.has_mail,
-            env,
-            stores,
-        }
-    }
-}
-
-/// The locked mailboxes.
-pub(super) struct Posting<'a> {
-    routes: parking_lot::MutexGuard<'a, Routes>,
-    has_mail: &'a [CachePadded<AtomicBool>],
-    env: &'a mut Env,
-    stores: &'a Stores,
-}
-
-impl Posting<'_> {
-    fn put(&mut self, to: ShardId, mail: Mail, dependencies: &Dependencies) {
-        let mailbox = &mut self.routes.boxes[to.index()];
-        if mailbox.mail.is_empty() {
-            self.has_mail[to.index()].store(true, Ordering::SeqCst);
-            if to != self.env.id() {
-                self.env.wake(to);
-            }
-        }
-        let before = mailbox.bytes;
-        mailbox.bytes += mail.len_bytes();
-        (self.stores.backpressure()).note(before, mailbox.bytes, MAILBOX_BYTES);
-        mailbox.mail.push((mail, dependencies.clone()));
-    }
-
-    fn home(&self, connection: ConnectionId) -> ShardId {
-        let moved = self.routes.homes.get(&connection).copied();
-        moved
-            .filter(|_| !self.env.is_mutant(Mutation::StaleAddress))
-            .unwrap_or_else(|| connection.shard(self.env.shards()))
-    }
-
-    /// `moves_seen` is a count of moves from before the mail was made.
-    fn route(&mut self, (to, mail): (Address, Mail), moves_seen: u64, after: &Dependencies) {
-        match (to, mail) {
-            (Address::Shard(shard), mail) => self.put(shard, mail, after),
-            (Address::Connection(connection), mail) => self.put(self.home(connection), mail, after),
-            (Address::Subscribers(mut shards), Mail::Publication(publication, except)) => {
-                // A subscriber may have moved to any shard since the directory was read.
-                if moves_seen != self.routes.moves {
-                    shards = self.env.all_shards().collect();
-                }
-                for shard in shards {
-                    let except = except.filter(|_| shard == self.env.id());
-                    self.put(shard, Mail::Publication(publication.clone(), except), after);
-                }
-            }
-            (
-                Address::Readers,
-                Mail::Invalidation(Invalidation::Key {
-                    key,
-                    readers,
-                    cause,
-                }),
-            ) => {
-                let mut by_shard: BTreeMap<ShardId, Vec<ConnectionId>> = BTreeMap::new();
-                for reader in readers {
-                    by_shard.entry(self.home(reader)).or_default().push(reader);
-                }
-                for (shard, readers) in by_shard {
-                    let key = key.clone();
-                    let invalidation = Invalidation::Key {
-                        key,
-                        readers,
-                        cause,
-                    };
-                    self.put(shard, Mail::Invalidation(invalidation), after);
-                }
-            }
-            (to, mail) => unreachable!("{to:?} is no address for {mail:?}"),
-        }
-    }
-
-    /// Mails a session to the shard that has it from now on.
-    pub(super) fn put_session(&mut self, to: ShardId, session: Box<Session>) {
-        if to == session.id.shard(self.env.shards()) {
-            self.routes.homes.remove(&session.id);
-        } else {
-            self.routes.homes.insert(session.id, to);
-        }
-        self.routes.moves += 1;
-        self.put(to, Mail::Session(session), &Dependencies::default());
-    }
-
-    pub(super) fn env(&self) -> &Env {
-        self.env
-    }
-}
-
-impl Mailboxes {
-    /// Locks the mailboxes for a move. `None` if a session that left now could miss mail or a sweep.
-    pub(super) fn open_for_move<'a>(
-        &'a self,
-        env: &'a mut Env,
-        stores: &'a Stores,
-    ) -> Option<Posting<'a>> {
-        let posting = self.open(env, stores);
-        let (routes, env) = (&posting.routes, &posting.env);
-        let is_clear = routes.boxes[env.id().index()].mail.is_empty()
-            && (routes.sweeps == 0 || env.is_mutant(Mutation::MoveDuringQuestion));
-        is_clear.then_some(posting)
-    }
+pub(super) struct Letter {
+    pub(super) to: Address,
+    pub(super) mail: Mail,
+    pub(super) position: Position,
+    /// A count of moves from before the mail was made.
+    pub(super) moves_seen: u64,
+    /// What its receivers have to wait for. It is set when the unit ends.
+    pub(super) dependencies: Dependencies,
 }
 
 impl Post {
@@ -231,9 +95,11 @@ impl Post {
 /// One shard's side of the mail.
 #[derive(Debug, Default)]
 pub(super) struct Post {
-    outgoing: Vec<(Address, Mail)>,
+    pub(super) outgoing: Vec<Letter>,
+    /// Where in its batch the part at work is.
+    pub(super) position: Position,
     /// The count of moves when this shard last posted.
-    moves_seen: u64,
+    pub(super) moves_seen: u64,
     /// What the mail that is being delivered has to wait for.
     delivering: Dependencies,
     /// Sessions that mail has pushed over their output limit. One may be at work, so they are closed later.
@@ -247,21 +113,24 @@ impl Clients {
     pub(super) fn release_mail_buffers(&mut self, env: &Env) {
         self.post.outgoing.shrink_to_fit();
         self.post.overflowing.shrink_to_fit();
-        if let Some(own) = self
-            .shared
-            .mailboxes
-            .routes
-            .lock()
-            .boxes
-            .get_mut(env.id().index())
-        {
+        if let Some(mut own) = self.shared.mailboxes.lock(env.id()) {
             own.mail.shrink_to_fit();
         }
     }
 
     /// Adds to the mail of the unit at work.
     pub(super) fn mail(&mut self, to: Address, mail: Mail) {
-        self.post.outgoing.push((to, mail));
+        self.post.outgoing.push(self.letter(to, mail));
+    }
+
+    pub(super) fn letter(&self, to: Address, mail: Mail) -> Letter {
+        Letter {
+            to,
+            mail,
+            position: self.post.position,
+            moves_seen: self.post.moves_seen,
+            dependencies: Dependencies::default(),
+        }
     }
 
     /// The session is about to change its subscriptions within `EXEC`. Of what that has published so far it gets what it
@@ -269,7 +138,7 @@ impl Clients {
     pub(crate) fn address_own_messages(&mut self, env: &Env, session: &mut Session) {
         session.has_own_mail = true;
         let mut messages = BytesMut::new();
-        for (_, mail) in &mut self.post.outgoing {
+        for Letter { mail, .. } in &mut self.post.outgoing {
             if let Mail::Publication(publication, except @ None) = mail {
                 *except = Some(session.slot);
                 self.subscriptions
@@ -279,35 +148,26 @@ impl Clients {
         self.mail(Address::Shard(env.id()), Mail::Push(session.id, messages));
     }
 
-    /// Posts the mail of the unit. Its receivers wait for what its sender waits for.
-    #[inline]
+    /// Posts the mail of the unit behind that of all batches so far. Its receivers wait for what its sender waits for.
     pub(crate) fn post_mail(
         &mut self,
         env: &mut Env,
         stores: &Stores,
         dependencies: &Dependencies,
     ) {
-        if !self.post.outgoing.is_empty() {
-            self.post_outgoing(env, stores, dependencies);
+        if self.has_outgoing_mail() {
+            self.post_before(env, stores, dependencies, || None);
         }
+    }
+
+    #[inline]
+    pub(crate) fn has_outgoing_mail(&self) -> bool {
+        !self.post.outgoing.is_empty()
     }
 
     #[inline]
     pub(crate) fn has_unposted_mail(&self) -> bool {
         !self.broadcasts.is_empty() || !self.post.outgoing.is_empty()
-    }
-
-    /// Posts what was mailed outside of units.
-    pub(crate) fn post_all_mail(
-        &mut self,
-        env: &mut Env,
-        stores: &Stores,
-        dependencies: &Dependencies,
-    ) {
-        if !self.broadcasts.is_empty() {
-            self.mail_broadcasts();
-        }
-        self.post_mail(env, stores, dependencies);
     }
 
     /// The place that the next mail of the unit will have.
@@ -317,7 +177,9 @@ impl Clients {
 
     /// As [`Clients::mail`], ahead of what was added since `place`.
     pub(crate) fn insert_mail(&mut self, place: usize, to: ShardId, mail: Mail) {
-        self.post.outgoing.insert(place, (Address::Shard(to), mail));
+        self.post
+            .outgoing
+            .insert(place, self.letter(Address::Shard(to), mail));
     }
 
     /// The unit is abandoned: nobody hears of it.
@@ -330,43 +192,12 @@ impl Clients {
         self.post.overflowing.pop()
     }
 
-    fn post_outgoing(&mut self, env: &mut Env, stores: &Stores, dependencies: &Dependencies) {
-        let mut posting = self.shared.mailboxes.open(env, stores);
-        let moves_seen = std::mem::replace(&mut self.post.moves_seen, posting.routes.moves);
-        for letter in self.post.outgoing.drain(..) {
-            posting.route(letter, moves_seen, dependencies);
-        }
-    }
-
-    /// How often a session of any shard has moved.
-    pub(crate) fn moves(&self) -> u64 {
-        self.shared.mailboxes.routes.lock().moves
-    }
-
-    /// A message that concerns all sessions of its receiver is sent. No session moves until [`Clients::end_sweep`], so that the
-    /// shards together see each session exactly once.
-    pub(crate) fn begin_sweep(&self) {
-        self.shared.mailboxes.routes.lock().sweeps += 1;
-    }
-
-    pub(crate) fn end_sweep(&self) {
-        let sweeps = &mut self.shared.mailboxes.routes.lock().sweeps;
-        // A host may hand in a message that no shard has sent.
-        *sweeps = sweeps.saturating_sub(1);
-    }
-
-    /// Forgets where a session was that has ended.
-    pub(super) fn forget_home(&self, env: &Env, connection: ConnectionId) {
-        if connection.shard(env.shards()) != env.id() {
-            let mut routes = self.shared.mailboxes.routes.lock();
-            routes.homes.remove(&connection);
-        }
-    }
-
     /// Takes the sessions out of this shard's mail and leaves the rest, which cannot be delivered in the middle of a script.
     #[cold]
     pub(crate) fn adopt_mailed_sessions(&mut self, env: &mut Env) {
-        let mut routes = self.shared.mailboxes.routes.lock();
+        let Some(mut mailbox) = self.shared.mailboxes.lock(env.id()) else {
+            return;
+        };
         let mut is_first = true;
         let is_taken = |(mail, _): &mut (Mail, Dependencies)| {
             let Mail::Session(session) = mail else {
@@ -376,9 +207,8 @@ impl Clients {
             // A listener has got the earlier mail on its old shard, and would get it again.
             is_first || !session.is_listening()
         };
-        let mail = &mut routes.boxes[env.id().index()].mail;
-        let taken: Vec<_> = mail.extract_if(.., is_taken).collect();
-        drop(routes);
+        let taken: Vec<_> = mailbox.mail.extract_if(.., is_taken).collect();
+        drop(mailbox);
         for (mail, _) in taken {
             if let Mail::Session(session) = mail {
                 self.adopt(env, session);
@@ -388,20 +218,14 @@ impl Clients {
 
     #[inline]
     pub(crate) fn has_mail(&self, env: &Env) -> bool {
-        self.shared.mailboxes.has_mail[env.id().index()].load(Ordering::SeqCst)
+        self.shared.mailboxes.has_mail(env.id())
     }
 
     /// Hands this shard's mail to its sessions. Takes no latch and closes no session.
     pub(crate) fn deliver_mail(&mut self, env: &mut Env, metrics: &Metrics, stores: &Stores) {
-        let mailboxes = &self.shared.mailboxes;
-        let mut routes = mailboxes.routes.lock();
-        let mailbox = &mut routes.boxes[env.id().index()];
-        let all = std::mem::take(&mut mailbox.mail);
+        let mailbox = self.shared.mailboxes.take(env.id());
         self.post.delivered_bytes = mailbox.bytes;
-        mailboxes.has_mail[env.id().index()].store(false, Ordering::SeqCst);
-        drop(routes);
-
-        for (mail, dependencies) in all {
+        for (mail, dependencies) in mailbox.mail {
             self.post.delivering = dependencies;
             match mail {
                 Mail::Publication(publication, except) => self.deliver(env, &publication, except),
@@ -410,6 +234,10 @@ impl Clients {
                     self.push_message(env, connection, |_, out| *out = messages);
                 }
                 Mail::Invalidation(invalidation) => self.take_invalidation(env, invalidation),
+                Mail::Broadcast { listener, to, keys } => {
+                    self.take_broadcast(env, (listener, to), &keys)
+                }
+                Mail::Fence(connection, number) => self.lift_fence(env, connection, number),
                 Mail::MonitorLine(line) => self.take_lines(env, &line),
                 Mail::Served(connection, reply, took) => {
                     self.take_served(env, metrics, connection, reply, took);
@@ -432,7 +260,9 @@ impl Clients {
         if self.post.delivered_bytes == 0 {
             return;
         }
-        let mailbox = &mut self.shared.mailboxes.routes.lock().boxes[env.id().index()];
+        let Some(mut mailbox) = self.shared.mailboxes.lock(env.id()) else {
+            return;
+        };
         let before = mailbox.bytes;
         mailbox.bytes -= std::mem::take(&mut self.post.delivered_bytes);
         stores

@@ -6,6 +6,7 @@ mod changes;
 mod forwarded;
 mod limits;
 mod mail;
+mod mailboxes;
 mod memory;
 mod monitor;
 mod moving;
@@ -13,10 +14,12 @@ mod notifications;
 mod output;
 pub mod pause;
 mod queue;
+mod read_mostly;
 mod relay;
 pub mod reply_order;
 pub mod session;
 pub mod subscriptions;
+mod tickets;
 pub mod tracking;
 
 use crate::base::{Door, Env, Peer, Slot};
@@ -24,7 +27,6 @@ use crate::metrics::Metrics;
 
 use blocking::Blocking;
 pub(crate) use blocking::UNBLOCKED;
-use changes::Broadcasts;
 use crossbeam_utils::CachePadded;
 use foldhash::fast::FixedState;
 pub(crate) use forwarded::{Hop, WrittenAt};
@@ -32,7 +34,8 @@ use hashbrown::HashMap;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Limits, RespVersion};
 pub(crate) use mail::Mail;
-use mail::{Mailboxes, Post};
+use mail::Post;
+use mailboxes::Mailboxes;
 use memory::{Memory, SharedMemory};
 use monitor::Monitors;
 pub(crate) use moving::Attempt;
@@ -52,6 +55,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use subscriptions::Subscriptions;
 use subscriptions::directory::Directory;
 pub(crate) use subscriptions::{Publication, Topic};
+pub(crate) use tickets::Ticket;
+use tickets::Tickets;
+use tracking::broadcast::Broadcasts;
 pub(crate) use tracking::client::{Mode, PREFIXES_PER_CONNECTION, Tracking};
 use tracking::redirects::Redirects;
 pub(crate) use tracking::{Asker, Invalidation};
@@ -78,6 +84,7 @@ pub(crate) enum Leftover {
 #[derive(Debug)]
 pub(crate) struct SharedClients {
     mailboxes: Mailboxes,
+    tickets: Tickets,
     memory: SharedMemory,
     directory: CachePadded<Directory>,
     redirects: CachePadded<Redirects>,
@@ -91,9 +98,10 @@ impl SharedClients {
     pub(crate) fn new(shards: u16) -> Self {
         Self {
             mailboxes: Mailboxes::new(shards),
+            tickets: Tickets::default(),
             memory: SharedMemory::new(shards),
-            directory: CachePadded::default(),
-            redirects: CachePadded::default(),
+            directory: Directory::new(shards).into(),
+            redirects: Redirects::new(shards).into(),
             tracking: AtomicUsize::new(0),
             is_relaying: CachePadded::default(),
         }
@@ -103,6 +111,7 @@ impl SharedClients {
 /// The clients of one shard.
 #[derive(Debug)]
 pub(crate) struct Clients {
+    shard: ShardId,
     shared: Arc<SharedClients>,
     /// By slot. A session is out of the table while it is worked on.
     sessions: Vec<Option<Box<Session>>>,
@@ -163,8 +172,9 @@ fn is_at_sentinel_port(env: &Env, peer: &Peer) -> bool {
 }
 
 impl Clients {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(shard: ShardId) -> Self {
         Self {
+            shard,
             shared: Arc::new(SharedClients::new(0)),
             sessions: Vec::new(),
             connections: HashMap::default(),
@@ -325,12 +335,11 @@ impl Clients {
         self.shared.tracking.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Whether some client is told of commands or of changes, in the order in which they happen.
+    /// Whether some client is told of changes in the order of their commands, so that batches need tickets.
     #[inline]
     pub(crate) fn observes_order(&self, env: &Env) -> bool {
-        self.has_monitors()
-            || self.shared.tracking.load(Ordering::SeqCst) > 0
-            || (notifies(env) && !self.directory().is_empty())
+        self.shared.tracking.load(Ordering::SeqCst) > 0
+            || (notifications::notifies_of_commands(env) && !self.directory().is_empty())
     }
 
     /// The session tracks no more. What it has read is forgotten when it is changed.

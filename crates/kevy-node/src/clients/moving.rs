@@ -81,7 +81,7 @@ impl Clients {
         hand_over: impl FnOnce(Slot) -> Option<(ShardId, Slot)>,
     ) -> Attempt {
         let shared = Arc::clone(&self.shared);
-        let Some(mut posting) = shared.mailboxes.open_for_move(env, stores) else {
+        let Some(posting) = shared.mailboxes.open_for_move(env) else {
             self.moving.leaving.insert(slot);
             return Attempt::Postponed;
         };
@@ -91,7 +91,6 @@ impl Clients {
             self.put_session(session);
             return Attempt::Cancelled;
         };
-        let env = posting.env();
         assert_ne!(to, env.id());
         self.connections.remove(&session.id);
         self.subscriptions.remove_session(&session);
@@ -107,7 +106,7 @@ impl Clients {
         (session.in_output_list, session.awaits_writable) = (false, false);
         (session.slot, session.state) = (new_slot, State::Parked);
         mutate(env, &mut session);
-        posting.put_session(to, session);
+        posting.put_session(env, stores, to, session);
         Attempt::Moved
     }
 

@@ -18,10 +18,27 @@ pub(crate) fn notifies(env: &Env) -> bool {
     classes.any(EventClasses::KEYSPACE) || classes.any(EventClasses::KEYEVENT)
 }
 
+/// Whether events of commands are published. Keys may expire or be evicted at any moment, so those events have no order across keys.
+pub(super) fn notifies_of_commands(env: &Env) -> bool {
+    const OF_COMMANDS: EventClasses = EventClasses::GENERIC
+        .with(EventClasses::STRING)
+        .with(EventClasses::LIST)
+        .with(EventClasses::SET)
+        .with(EventClasses::HASH)
+        .with(EventClasses::SORTED_SET)
+        .with(EventClasses::STREAM)
+        .with(EventClasses::NEW)
+        .with(EventClasses::MISS);
+    notifies(env) && wanted(env.settings()).any(OF_COMMANDS)
+}
+
 impl Clients {
     /// Publishes events of keys.
     #[cold]
     pub(super) fn notify(&mut self, env: &Env, events: Vec<(u32, Event)>) {
+        if self.directory().is_empty() {
+            return;
+        }
         let classes = wanted(env.settings());
         for (database, event) in events {
             let (key, name) = (&event.key, event.name.as_bytes());

@@ -30,6 +30,8 @@ pub struct ReplyOrder {
     held: VecDeque<(u64, u64)>,
     /// Replies that are known but not in order yet wait for this position of the log, too.
     waiting_for: u64,
+    /// How many of `waiting` are fences.
+    fences: usize,
 }
 
 /// What a request that was not replied to directly waits for.
@@ -39,6 +41,8 @@ enum Place {
     /// Outstanding, and the client does not want to see the reply (`CLIENT REPLY OFF`).
     Muted,
     Ready(BytesMut),
+    /// Later replies wait here for out-of-band messages that precede them. It has those that have come.
+    Fence(BytesMut),
 }
 
 impl ReplyOrder {
@@ -55,6 +59,29 @@ impl ReplyOrder {
     fn begin_as(&mut self, place: Place) -> u64 {
         self.waiting.push_back(place);
         self.first + self.waiting.len() as u64 - 1
+    }
+
+    /// Holds later replies back until [`ReplyOrder::lift_fence`]. Out-of-band messages pass them meanwhile.
+    pub(crate) fn begin_fence(&mut self) -> u64 {
+        self.fences += 1;
+        self.begin_as(Place::Fence(BytesMut::new()))
+    }
+
+    pub(crate) fn has_fences(&self) -> bool {
+        self.fences > 0
+    }
+
+    /// Ignores a number that is no fence's, since the output may have been discarded.
+    pub(crate) fn lift_fence(&mut self, number: u64) {
+        let index = number.checked_sub(self.first);
+        if let Some(place) = index.and_then(|index| self.waiting.get_mut(index as usize))
+            && let Place::Fence(messages) = place
+        {
+            *place = Place::Ready(std::mem::take(messages));
+            self.fences -= 1;
+            self.completed_end = self.completed_end.max(number + 1);
+            self.advance();
+        }
     }
 
     /// Whether replies can be written to [`ReplyOrder::output_mut`] at once. Each such reply must be followed by
@@ -80,7 +107,7 @@ impl ReplyOrder {
         }
     }
 
-    /// As [`ReplyOrder::complete`], for the oldest outstanding request: `write` appends straight to the output.
+    /// As [`ReplyOrder::complete`]. For the oldest outstanding request, `write` appends straight to the output.
     pub(crate) fn complete_with(
         &mut self,
         number: u64,
@@ -91,6 +118,15 @@ impl ReplyOrder {
             write(self.output.tail_mut(), &mut attachments);
             self.attach(&mut attachments);
             self.complete(number, BytesMut::new());
+        } else if self.has_fences() {
+            let (mut replies, mut attachments) = (Output::default(), Vec::new());
+            write(replies.tail_mut(), &mut attachments);
+            replies.attach(attachments.into_iter());
+            let mut joined = BytesMut::with_capacity(replies.len());
+            replies
+                .slices()
+                .for_each(|slice| joined.extend_from_slice(slice));
+            self.complete(number, joined);
         }
     }
 
@@ -129,7 +165,7 @@ impl ReplyOrder {
             return;
         };
         let reply = match place {
-            Place::Ready(_) => return,
+            Place::Ready(_) | Place::Fence(_) => return,
             Place::Muted => BytesMut::new(),
             Place::Outstanding => reply,
         };
@@ -159,7 +195,7 @@ impl ReplyOrder {
                 self.waiting.pop_back();
                 reply
             }
-            Some(Place::Outstanding | Place::Muted) => return None,
+            Some(Place::Outstanding | Place::Muted | Place::Fence(_)) => return None,
             None => {
                 let newest = self.first.checked_sub(1)?;
                 self.first = newest;
@@ -173,6 +209,13 @@ impl ReplyOrder {
     /// Adds an out-of-band message. It comes after all replies that are known, such as the confirmation of the
     /// subscription that brings it, and before those that are outstanding behind them.
     pub fn push_out_of_band(&mut self, message: &[u8]) {
+        let is_fence = |place: &&mut Place| matches!(place, Place::Fence(_));
+        if self.has_fences()
+            && let Some(Place::Fence(messages)) = self.waiting.iter_mut().find(is_fence)
+        {
+            self.waiting_bytes += message.len();
+            return messages.extend_from_slice(message);
+        }
         let newest = self.completed_end.checked_sub(self.first + 1);
         let index = newest.and_then(|index| usize::try_from(index).ok());
         match index.and_then(|index| self.waiting.get_mut(index)) {
@@ -180,7 +223,7 @@ impl ReplyOrder {
                 reply.extend_from_slice(message);
                 self.waiting_bytes += message.len();
             }
-            Some(Place::Outstanding | Place::Muted) | None => {
+            Some(Place::Outstanding | Place::Muted | Place::Fence(_)) | None => {
                 self.output.tail_mut().extend_from_slice(message);
             }
         }

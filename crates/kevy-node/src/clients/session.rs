@@ -47,8 +47,10 @@ pub struct Session {
     pub(crate) is_sentinel: bool,
     /// Cleared while its input has to run request by request.
     pub(crate) may_batch: bool,
-    /// Its input has come back from a batch that was not admitted.
-    pub(crate) is_handed_back: bool,
+    /// How many of its requests `INFO` has counted by their route.
+    pub(crate) routed_requests: u64,
+    /// Why its input has come back from a batch that was not admitted, if it has.
+    pub(crate) handed_back: Option<crate::metrics::Route>,
     /// The host wants it on another shard.
     pub(crate) is_leaving: bool,
     /// Its next `EXEC` fails as if a watched key had changed.
@@ -242,7 +244,8 @@ impl Session {
             has_passed_barrier: false,
             is_sentinel: false,
             may_batch: false,
-            is_handed_back: false,
+            routed_requests: 0,
+            handed_back: None,
             is_leaving: false,
             has_failed_watch: false,
             is_throttled: false,

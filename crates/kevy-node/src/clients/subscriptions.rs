@@ -296,7 +296,10 @@ impl Clients {
         message: &[u8],
         sharded: bool,
     ) -> usize {
-        let (count, shards) = self.shared.directory.receivers(channel, sharded);
+        let (count, shards) = self
+            .shared
+            .directory
+            .receivers(self.shard, channel, sharded);
         if count > 0 {
             let (channel, message) = (
                 Bytes::copy_from_slice(channel),

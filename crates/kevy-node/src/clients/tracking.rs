@@ -3,6 +3,7 @@
 //! A store keeps the connections that have read its keys or listen for a prefix. Whatever changes a key mails an [`Invalidation`]
 //! to their shards, which know how each client wants to be told. Decision record 0007 says why none is lost or early.
 
+pub(super) mod broadcast;
 pub(crate) mod client;
 mod deliver;
 pub(super) mod redirects;

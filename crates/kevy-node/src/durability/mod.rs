@@ -42,6 +42,7 @@ use kevy_proto::time::Instant;
 pub(crate) use loading::Loading;
 use loading::Start;
 pub(crate) use log::{Appended, Log};
+use std::cell::Cell;
 use std::sync::Arc;
 pub(crate) use walk::{Walk, Walked};
 
@@ -108,6 +109,7 @@ pub(crate) struct Durability {
     log_deadline: Option<Instant>,
     /// The changes of its store that it has added to the count of the node.
     counted_changes: u64,
+    lock_count: Cell<u64>,
     walker: walk::Walker,
     /// Who waits while the log is switched off.
     closing: Option<Caller>,
@@ -134,6 +136,7 @@ impl Durability {
             is_attending: false,
             log_deadline: None,
             counted_changes: 0,
+            lock_count: Cell::new(0),
             walker: walk::Walker::default(),
             closing: None,
             largest_file_bytes: u64::MAX,

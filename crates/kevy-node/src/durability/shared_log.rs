@@ -5,11 +5,12 @@ use super::{Durability, Event, SaveReport};
 use crate::base::Env;
 use crate::store::Store;
 use crossbeam_utils::CachePadded;
+use kevy_log::DiskTask;
 use kevy_log::{DiskFault, DiskOperation};
 use kevy_proto::time::Instant;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicU8, AtomicU64};
 
 /// The bits of [`SharedLog::state`].
@@ -21,6 +22,11 @@ const IS_SAVING: u8 = 1 << 4;
 const IS_RELOADING: u8 = 1 << 5;
 const HAS_CALLERS: u8 = 1 << 6;
 
+/// The values of [`SharedLog::writer`].
+const NOT_WRITING: u8 = 0;
+const WRITING: u8 = 1;
+const OWES_COLLECTION: u8 = 2;
+
 /// From this size on, entries that wait for the stream wake shard 0 although no replica is connected.
 const UNSTREAMED_BYTES: usize = 1024 * 1024;
 
@@ -31,6 +37,8 @@ pub(super) struct SharedLog {
     log: CachePadded<Mutex<Option<Log>>>,
     /// Facts that seldom change, as of the last time that the lock was released.
     state: AtomicU8,
+    /// Whether a write is under way, and whether its shard has to collect for others afterwards.
+    writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
     /// The changes of all stores, and what their derived effects have read, as of each shard's last cron.
     changes: AtomicU64,
@@ -87,6 +95,7 @@ impl SharedLog {
 
     pub(super) fn open(&self, log: Log) {
         *self.log.lock() = Some(log);
+        self.writer.store(NOT_WRITING, SeqCst);
         drop(self.lock());
     }
 
@@ -124,7 +133,13 @@ impl Durability {
     /// Locks the log, if it is open. A shard that has stopped logging may still have to report the end of a write or a sync.
     #[inline]
     pub(crate) fn log(&self) -> Option<LogGuard<'_>> {
+        self.lock_count.update(|count| count + 1);
         self.shared.log.lock()
+    }
+
+    /// How often this shard has locked the log since the last call.
+    pub(crate) fn take_lock_count(&self) -> u64 {
+        self.lock_count.take()
     }
 
     /// The same on shard 0 alone, which does all that is not writing frames.
@@ -189,6 +204,18 @@ impl Durability {
         self.is_attending = true;
     }
 
+    /// Leaves the commits so far to the shard whose write is under way; false if there is none. They could not be written before it
+    /// ends anyway, so the log's lock is taken a few times for each write, however many shards commit.
+    pub(crate) fn leave_to_writer(&self) -> bool {
+        let owe = |state| (state == WRITING).then_some(OWES_COLLECTION);
+        self.shared.log.writer.fetch_update(SeqCst, SeqCst, owe) != Err(NOT_WRITING)
+    }
+
+    /// A write has ended, and the log has not been told yet. Returns whether commits were left to this shard.
+    pub(crate) fn end_write(&self) -> bool {
+        self.shared.log.writer.swap(NOT_WRITING, SeqCst) == OWES_COLLECTION
+    }
+
     /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
@@ -198,6 +225,7 @@ impl Durability {
         }
         self.log_deadline = None;
         self.is_attending = false;
+        *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
             // The copy of the torn tail may need the room of superseded segments.
@@ -207,7 +235,10 @@ impl Durability {
         } else {
             log.journal.poll_segment(now)
         };
-        if operation.is_some() {
+        if let Some(operation) = &operation {
+            if operation.task == DiskTask::LogWrite {
+                self.shared.log.writer.fetch_max(WRITING, SeqCst);
+            }
             log.operations += 1;
             self.is_attending = true;
         } else if self.is_owner {

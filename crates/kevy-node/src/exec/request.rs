@@ -93,7 +93,7 @@ impl Shard {
         if !self.stores.has_joined() && session.state == State::Open {
             self.park(session);
         }
-        self.begin_input();
+        self.begin_input(session);
         let mut decoder = std::mem::take(&mut session.decoder);
         let (mut window, mut position) = (self.exec.window.take().unwrap_or_default(), 0);
         let slice = Slice {
@@ -150,24 +150,42 @@ impl Shard {
         }
         window.clear();
         self.exec.window = Some(window);
-        if !self.exec.is_attending {
-            self.stores.release();
-        }
-        if self.metrics.has_unsettled() {
-            self.metrics.settle_stopwatch(&self.env);
-        }
+        self.end_input(session);
         session.decoder = decoder;
         position
     }
 
     /// In the middle of a script, the latches and the time stay those of the script.
     #[inline]
-    fn begin_input(&mut self) {
+    fn begin_input(&mut self, session: &mut Session) {
+        session.routed_requests = session.client.requests;
         self.metrics.start_stopwatch(&self.env);
         if !self.exec.is_attending {
             self.stores.release();
             self.advance_time_to(self.metrics.last_reading());
         }
+    }
+
+    #[inline]
+    fn end_input(&mut self, session: &mut Session) {
+        self.count_direct(session);
+        if !self.exec.is_attending {
+            self.stores.release();
+        }
+        if self.metrics.has_unsettled() {
+            self.metrics.settle_stopwatch(&self.env);
+        }
+    }
+
+    /// Counts the requests that have run since the last window was opened.
+    #[inline]
+    fn count_direct(&mut self, session: &mut Session) {
+        let before = std::mem::replace(&mut session.routed_requests, session.client.requests);
+        let route = std::mem::take(&mut self.exec.batches.route);
+        self.metrics
+            .stats()
+            .routing
+            .count(route, session.client.requests.saturating_sub(before));
     }
 
     #[inline]
@@ -189,6 +207,7 @@ impl Shard {
         input: &[u8],
         position: usize,
     ) -> Option<usize> {
+        self.count_direct(session);
         self.look_ahead(window, decoder, input, position);
         if self.shards() > 1
             && let Some(end) = self.batch_window((session, decoder), window, input)

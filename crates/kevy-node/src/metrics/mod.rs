@@ -2,6 +2,7 @@
 
 pub mod histogram;
 pub mod latency;
+mod routing;
 pub mod slow_log;
 pub(crate) mod stats;
 mod stopwatch;
@@ -11,6 +12,7 @@ pub(crate) use histogram::{Histogram, Histograms};
 use kevy_proto::time::Now;
 pub(crate) use latency::{Event, Latencies, Sample, Series};
 use parking_lot::{Mutex, MutexGuard};
+pub(crate) use routing::{Exclusive, Route, Routing};
 pub(crate) use slow_log::{SlowLog, SlowRequest, is_slow};
 use stats::MAX_ERROR_CODES;
 pub(crate) use stats::{CommandStats, Failure, Stats, UNKNOWN_COMMAND};

@@ -1,5 +1,6 @@
 //! Counters of one shard. `INFO` adds those of all shards up.
 
+use super::Routing;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeMap;
@@ -133,6 +134,7 @@ pub struct Stats {
     pub(crate) batches: u64,
     /// Parts of other shards' batches that ran here.
     pub(crate) foreign_parts: u64,
+    pub(crate) routing: Routing,
     /// Connections that have left for another shard.
     pub(crate) connection_moves: u64,
     /// In a summary: the core to which the shard is pinned.
@@ -211,6 +213,7 @@ impl Stats {
             evicted_clients: 0,
             batches: 0,
             foreign_parts: 0,
+            routing: Routing::default(),
             connection_moves: 0,
             core: None,
             commands: Vec::new(),

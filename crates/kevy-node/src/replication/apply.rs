@@ -64,6 +64,11 @@ impl Replication {
         self.budget.spent_bytes = 0;
     }
 
+    /// Whether the stream brings more than this turn applies.
+    pub(crate) fn is_behind_budget(&self) -> bool {
+        self.budget.is_behind
+    }
+
     fn take_effect(&mut self, cx: &mut Context<'_>, effect: SinkEffect) -> Option<Taken> {
         cx.env.emit(NodeEvent::Sink(&effect));
         match effect {

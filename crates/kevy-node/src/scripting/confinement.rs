@@ -19,16 +19,28 @@ pub(crate) enum Confinement {
 pub(crate) struct Analysis {
     pub(crate) confinement: Confinement,
     pub(crate) may_loop: bool,
+    /// It is likely to allocate far more than its request has bytes. Only a hint.
+    pub(crate) may_amplify: bool,
 }
 
 impl Analysis {
     pub(super) const UNKNOWN: Self = Self {
         confinement: Confinement::None,
         may_loop: true,
+        may_amplify: true,
     };
 
     pub(super) fn of(source: &[u8]) -> Self {
-        kevy_lua::outline(source).map_or(Self::UNKNOWN, |outline| Self {
+        Self::of_outline(kevy_lua::outline(source))
+    }
+
+    /// What holds for every function of a library.
+    pub(super) fn of_library(source: &[u8]) -> Self {
+        Self::of_outline(kevy_lua::outline_library(source))
+    }
+
+    fn of_outline(outline: Option<kevy_lua::Outline>) -> Self {
+        outline.map_or(Self::UNKNOWN, |outline| Self {
             confinement: outline
                 .calls()
                 .iter()
@@ -36,16 +48,29 @@ impl Analysis {
                 .max()
                 .unwrap_or(Confinement::Keys),
             may_loop: outline.may_loop(),
+            may_amplify: outline.repeats_strings()
+                || outline.calls().iter().filter_map(command_of).any(amplifies),
         })
     }
 }
 
-fn of_call(call: &CallSite) -> Confinement {
-    let is_named = |name: &str| call.command().eq_ignore_ascii_case(name.as_bytes());
+fn command_of(call: &CallSite) -> Option<&'static Command> {
     let mut commands = kevy_engine::commands::families().flatten();
-    match commands.find(|command| is_named(command.name)) {
+    commands.find(|command| call.command().eq_ignore_ascii_case(command.name.as_bytes()))
+}
+
+/// Whether a command can allocate by a number in its request, or by the values of other keys.
+fn amplifies(command: &Command) -> bool {
+    let reads_others = command.placement == Placement::Together
+        && !matches!(command.keys, Keys::Range { last: 1, .. });
+    command.flags.contains(Flags::DENYOOM)
+        && (reads_others || command.flags.contains(Flags::AMPLIFIES))
+}
+
+fn of_call(call: &CallSite) -> Confinement {
+    match command_of(call) {
         Some(command) if has_only_declared_keys(command, call) => Confinement::Keys,
-        None if is_named("time") => Confinement::KeysAndClock,
+        None if call.command().eq_ignore_ascii_case(b"time") => Confinement::KeysAndClock,
         Some(_) | None => Confinement::None,
     }
 }

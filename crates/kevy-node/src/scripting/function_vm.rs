@@ -1,14 +1,18 @@
-//! The one Lua in which all shards run functions, so that the variables of a library are the same for every client.
+//! The Lua states of functions. All shards share one, so that the variables of a library are the same for every client. A confined
+//! library has no variables, so each shard runs it in a state of its own.
 
 use super::Scripts;
+use super::confinement::{Analysis, Confinement};
 use super::lookup::check_keys;
 use kevy_lua::{Library, Vm};
 use kevy_proto::resp::{Args, ErrorReply};
+use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const NOT_FOUND: ErrorReply = ErrorReply::text("ERR Function not found");
 
-/// Used only by the holder of the permit.
+/// A Lua state with libraries.
 #[derive(Debug, Default)]
 pub(crate) struct FunctionVm {
     vm: Option<Box<Vm>>,
@@ -50,5 +54,49 @@ impl FunctionVm {
     /// Forgets the variables of some libraries.
     pub(super) fn forget(&mut self, names: &[String]) {
         names.iter().for_each(|name| _ = self.loaded.remove(name));
+    }
+}
+
+/// What one shard keeps to run confined functions.
+#[derive(Debug, Default)]
+pub(super) struct Confined {
+    vm: Arc<Mutex<FunctionVm>>,
+    /// The version of the libraries for which the analyses hold.
+    version: u64,
+    by_library: BTreeMap<String, Analysis>,
+    /// The function that was looked up last. A call asks several times.
+    last: Option<(Vec<u8>, Analysis)>,
+}
+
+impl Scripts {
+    /// The Lua state in which a function runs. Unless the function is confined, the caller holds the permit.
+    pub(crate) fn lock_functions(&mut self, name: &[u8]) -> ArcMutexGuard<RawMutex, FunctionVm> {
+        match self.analysis_of_function(name).confinement {
+            Confinement::Keys | Confinement::KeysAndClock => self.confined.vm.lock_arc(),
+            Confinement::None => self.shared.functions.lock_arc(),
+        }
+    }
+
+    pub(super) fn analysis_of_function(&mut self, name: &[u8]) -> Analysis {
+        self.sync_libraries();
+        let Confined {
+            version,
+            by_library,
+            last,
+            ..
+        } = &mut self.confined;
+        if std::mem::replace(version, self.libraries_version) != self.libraries_version {
+            (*by_library, *last) = Default::default();
+        }
+        if let Some((_, analysis)) = last.as_ref().filter(|(last, _)| last == name) {
+            return *analysis;
+        }
+        let Some((library_name, library)) = self.libraries.library_of(name) else {
+            return Analysis::UNKNOWN;
+        };
+        let analysis = by_library
+            .entry(library_name.to_owned())
+            .or_insert_with(|| Analysis::of_library(&library.code));
+        last.insert((name.to_vec(), *analysis)).1
     }
 }

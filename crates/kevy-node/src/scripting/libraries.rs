@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use kevy_lua::Libraries;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 /// A shard that is behind by more changes compares all libraries.
 const RECENT_CHANGES: usize = 256;
@@ -60,6 +61,9 @@ impl Scripts {
         self.libraries_version += 1;
         let mut shared = self.shared.libraries.lock();
         shared.version = self.libraries_version;
+        self.shared
+            .libraries_version
+            .store(shared.version, Ordering::Release);
         if let ([name], true) = (
             &changed[..],
             std::mem::replace(&mut self.mirrors_libraries, true),
@@ -86,6 +90,9 @@ impl Scripts {
 
     /// Loads what clients of other shards have changed.
     pub(crate) fn sync_libraries(&mut self) {
+        if self.shared.libraries_version.load(Ordering::Acquire) == self.libraries_version {
+            return;
+        }
         let shared = self.shared.libraries.lock();
         if shared.version == self.libraries_version || self.is_running {
             return;

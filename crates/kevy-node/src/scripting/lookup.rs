@@ -57,18 +57,22 @@ impl Scripts {
 
     /// Grows whenever the cache forgets a script.
     #[inline]
-    pub(crate) fn version(&self) -> u64 {
+    fn cache_version(&self) -> u64 {
         self.shared.version.load(Ordering::Acquire)
     }
 
-    /// The version at this shard's last look into the cache.
-    pub(crate) fn known_version(&self) -> u64 {
-        self.known_version
+    /// Grows whenever an [`Analysis`] may have become void: the cache forgets a script, or a library changes.
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        self.cache_version() + self.shared.libraries_version.load(Ordering::Acquire)
     }
 
     /// What is known of the script that a request runs. Nothing is, unless the cache has it.
     pub(crate) fn analysis(&mut self, command: &Command, args: Args<'_>) -> Analysis {
         let script = args.at(1);
+        if command.kind() == Kind::Function {
+            return self.analysis_of_function(script);
+        }
         let digest = if command.kind() == Kind::EvalSha {
             digest_of(script)
         } else {
@@ -96,7 +100,7 @@ impl Scripts {
 
     /// Drops this shard's copies of the scripts that the cache has forgotten, without waiting for the next call.
     pub(crate) fn release_forgotten(&mut self) {
-        if self.known_version != self.version() {
+        if self.known_version != self.cache_version() {
             self.look_up(&[0; size_of::<Digest>()]);
         }
     }
@@ -104,7 +108,7 @@ impl Scripts {
     fn look_up(&mut self, digest: &Digest) -> Option<Analysis> {
         if let Some((last, analysis)) = &self.last_known
             && last == digest
-            && self.known_version == self.version()
+            && self.known_version == self.cache_version()
         {
             return Some(*analysis);
         }
@@ -114,7 +118,7 @@ impl Scripts {
     }
 
     fn find_analysis(&mut self, digest: &Digest) -> Option<Analysis> {
-        if self.known_version == self.version()
+        if self.known_version == self.cache_version()
             && let Some(analysis) = self.known.get(digest)
         {
             return Some(*analysis);

@@ -33,7 +33,7 @@ use kevy_lua::{Libraries, Vm};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
-use parking_lot::{ArcMutexGuard, Mutex, RawMutex, RwLock};
+use parking_lot::{Mutex, RwLock};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -54,6 +54,7 @@ pub(crate) struct Scripts {
     /// The one that was looked up last. A call asks several times.
     last_known: Option<(Digest, Analysis)>,
     libraries: Libraries,
+    confined: function_vm::Confined,
     /// The change of the shared libraries that `libraries` has.
     libraries_version: u64,
     /// The libraries are the shared texts of that version. A log or a primary changes them for one shard alone.
@@ -88,6 +89,8 @@ pub(crate) struct SharedScripts {
     version: CachePadded<AtomicU64>,
     functions: Arc<Mutex<FunctionVm>>,
     libraries: Mutex<SharedLibraries>,
+    /// That of `libraries`.
+    libraries_version: CachePadded<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
@@ -119,6 +122,7 @@ impl Scripts {
             known_version: 0,
             last_known: None,
             libraries: Libraries::default(),
+            confined: function_vm::Confined::default(),
             libraries_version: 0,
             mirrors_libraries: false,
             flushes: 0,
@@ -146,11 +150,6 @@ impl Scripts {
     /// The payload of `FUNCTION DUMP`.
     pub(crate) fn dump_libraries(&self) -> Vec<u8> {
         payload::encode(self.libraries.iter().map(|(_, library)| &library.code[..]))
-    }
-
-    /// Only for the holder of the permit.
-    pub(crate) fn lock_functions(&self) -> ArcMutexGuard<RawMutex, FunctionVm> {
-        self.shared.functions.lock_arc()
     }
 
     /// The shard's Lua, taken out while it is at work; made when it is needed first.

@@ -22,6 +22,8 @@ impl Shard {
             self.log_all();
         }
         self.own_store();
+        self.stores.own().waiters.remove_served(self.env.id());
+        self.gather_sharing();
         if !matches!(query, Query::Summary { .. }) {
             self.stores.release();
         }

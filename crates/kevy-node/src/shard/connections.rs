@@ -212,7 +212,7 @@ impl Shard {
             return;
         };
         self.metrics.stats().count_read(bytes.len());
-        (session.may_batch, session.is_handed_back) = (true, false);
+        (session.may_batch, session.handed_back) = (true, None);
         session.has_passed_barrier = false;
         if session.input.is_empty() && session.state == State::Open {
             let consumed = self.execute_input(&mut session, bytes);

@@ -86,6 +86,9 @@ impl Shard {
     fn handle_journal(&mut self, task: DiskTask, result: DiskResult) {
         let (lease, was_congested) = (self.authority().lease, self.durability.is_log_congested());
         self.stores.release();
+        if task == DiskTask::LogWrite && self.durability.end_write() {
+            self.stores.owe_collection();
+        }
         let handled = self.with_log(|log, env, stores| {
             let was_faulty = log.fault().is_some();
             let news = log.handle_done(env, task, result);
@@ -133,6 +136,9 @@ impl Shard {
         }
 
         self.stores.begin_collection();
+        if !is_first && !self.durability.has_log_fault() && self.durability.leave_to_writer() {
+            return;
+        }
         let lease = self.authority().lease;
         self.with_log(|log, env, stores| {
             log.collect(env, stores);

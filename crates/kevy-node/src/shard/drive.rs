@@ -182,7 +182,7 @@ impl Driver {
         }
         let moves_left = shard.clients.has_leaving()
             && shard.move_sessions(|slot| host.borrow_mut().move_connection(slot));
-        shard.note_read();
+        shard.note_read(|shards| host.borrow().retain_busy(shards));
         shard.replicate();
         let writes_left = self.write_log(shard, host, |_| true);
         while let Some((number, address)) = shard.poll_connect() {

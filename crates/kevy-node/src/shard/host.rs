@@ -212,6 +212,10 @@ pub trait Mesh {
         false
     }
 
+    /// Removes those of `shards` that have certainly read all that has arrived for them so far, without waking them.
+    #[doc(hidden)]
+    fn retain_busy(&self, _shards: &mut Vec<ShardId>) {}
+
     /// What a simulation injects into the shard. Asked once.
     #[doc(hidden)]
     fn injection(&mut self) -> Injection {

@@ -138,7 +138,7 @@ impl Shard {
             metrics: Metrics::new(env.now(), commands.speeds()),
             stores: Stores::new(config),
             scripts: Scripts::new(config),
-            clients: Clients::new(),
+            clients: Clients::new(env.id()),
             durability: Durability::new(config, env.shards()),
             replication: None,
             peers: Peers::default(),
@@ -215,7 +215,7 @@ impl Shard {
         self.evict_clients();
         self.end_pause_if_due();
         self.clients
-            .end_overdue_waits(&mut self.env, &mut self.metrics, &self.stores);
+            .end_overdue_waits(&mut self.env, &mut self.metrics);
         self.resume_yielded();
         if self.clients.has_arrivals() {
             self.resume_arrivals();
@@ -311,6 +311,7 @@ impl Shard {
 
     /// Another shard said something.
     pub fn handle_message(&mut self, from: ShardId, message: Message) {
+        self.stores.count(crate::base::Sharing::Messages);
         // Any message may stand for a wake-up.
         self.durability.look_again();
         if let Message::Join(shared) = message {

@@ -2,6 +2,7 @@
 
 use super::{BACKLOG_BYTES, Stores, key_of};
 use crate::base::Env;
+use crate::base::Sharing;
 use kevy_log::epochs::{Closed, Lanes};
 use kevy_member::group::Changed;
 use kevy_proto::ids::ShardId;
@@ -132,12 +133,23 @@ impl Stores {
         shared.backpressure.note(before, after, BACKLOG_BYTES);
         committing.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         committing.owes_collection = true;
+        if before == 0 {
+            // The lane has been listed.
+            self.count(Sharing::CounterWrites);
+        }
         epoch
+    }
+
+    /// Pins the open epoch until [`Stores::unpin`].
+    pub(crate) fn pin(&self) -> u64 {
+        self.count(Sharing::CounterWrites);
+        self.lanes().pin(1)
     }
 
     /// As [`Lanes::unpin`].
     pub(crate) fn unpin(&mut self, epoch: u64) {
         self.lanes().unpin(epoch);
+        self.count(Sharing::CounterWrites);
         self.committing.owes_collection = true;
     }
 
@@ -151,6 +163,11 @@ impl Stores {
     #[inline]
     pub(crate) fn owes_collection(&self) -> bool {
         self.committing.owes_collection
+    }
+
+    /// Other shards have left their commits to this one.
+    pub(crate) fn owe_collection(&mut self) {
+        self.committing.owes_collection = true;
     }
 
     /// The shard is about to collect, or has no log to collect for.

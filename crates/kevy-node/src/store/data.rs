@@ -50,6 +50,7 @@ pub(crate) struct Store {
     pub(super) is_limited: bool,
     /// This store's part of the process-wide count of memory.
     pub(super) reported_bytes: usize,
+    pub(super) credit_bytes: usize,
     pub(super) policy: EvictionPolicy,
     /// How many keys could go when it was last sampled, unless what it published then is void.
     pub(super) ranked_keys: Option<usize>,
@@ -88,6 +89,7 @@ impl Store {
             changes: 0,
             is_limited: false,
             reported_bytes: 0,
+            credit_bytes: 0,
             policy: EvictionPolicy::NoEviction,
             ranked_keys: None,
         };
@@ -98,6 +100,8 @@ impl Store {
     /// Takes the settings that concern keys.
     pub(crate) fn configure(&mut self, settings: &Settings, eviction: Eviction) {
         self.is_limited = settings.server.maxmemory > 0;
+        self.credit_bytes =
+            super::ranking::credit_bytes(settings.server.maxmemory, settings.server.threads);
         (self.policy, self.ranked_keys) = (eviction_policy(settings), None);
         let keyspace = &mut self.keyspace;
         track_access(keyspace, settings, eviction);
@@ -122,10 +126,9 @@ impl Store {
         self.keyspace.own_usage().bytes + self.tracking.heap_bytes()
     }
 
-    /// Shrinks the tables of watched, cached and awaited keys once most of those have gone.
+    /// Shrinks the tables of watched and awaited keys once most of those have gone.
     pub(crate) fn shrink_tables(&mut self) {
         self.watches.shrink();
-        self.tracking.shrink();
         self.waiters.shrink();
     }
 

@@ -8,7 +8,7 @@
 use super::Stores;
 use super::data::{Replacement, Store};
 use super::reclaiming::hand_over;
-use crate::base::Env;
+use crate::base::{Env, Sharing};
 use crossbeam_utils::CachePadded;
 use kevy_engine::Effects;
 use kevy_proto::ids::ShardId;
@@ -21,9 +21,9 @@ use std::sync::atomic::{AtomicU8, AtomicU32};
 use std::time::Duration;
 
 /// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
-const SPINS: u32 = 128;
+pub(super) const SPINS: u32 = 128;
 /// How long one wait lasts. Between two the caller looks for a slow script.
-const WAIT: Duration = Duration::from_millis(5);
+pub(super) const WAIT: Duration = Duration::from_millis(5);
 
 /// Two crons have found the same holder, or somebody has waited for it in vain.
 const STALLED: u8 = 2;
@@ -32,7 +32,6 @@ const STALLED: u8 = 2;
 #[derive(Debug)]
 pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
-    permit: Arc<Mutex<CachePadded<()>>>,
     /// By store: how often the present holder of its latch was found there, up to [`STALLED`].
     stalled: Box<[AtomicU8]>,
     /// By store: how many of its queued parts and running units may take long.
@@ -68,7 +67,6 @@ impl Table {
             stalled: stores.iter().map(|_| AtomicU8::new(0)).collect(),
             long_work: stores.iter().map(|_| CachePadded::default()).collect(),
             by_shard: stores,
-            permit: Arc::default(),
         }
     }
 }
@@ -246,10 +244,6 @@ impl Stores {
                 self.begin_long_work(*id);
             }
         }
-        // The holder of the permit may have admitted a batch already. Once that is queued, the unit finds it and runs it first.
-        for _ in (0..SPINS).take_while(|_| self.shared.table.permit.is_locked()) {
-            std::hint::spin_loop();
-        }
     }
 
     #[inline]
@@ -267,6 +261,8 @@ impl Stores {
             // The only shard of a process keeps its guard for good, and so pays for no atomic operation.
             if self.shared.table.len() > 1 {
                 self.locked.push(id);
+                *self.counts[Sharing::ForeignLatches as usize].get_mut() +=
+                    u64::from(id != self.own);
             }
         }
         if !latch.is_used {
@@ -275,24 +271,7 @@ impl Stores {
         true
     }
 
-    /// Takes the permit unless another shard keeps it.
-    pub(crate) fn try_permit(&mut self) -> bool {
-        if self.permit.is_none() {
-            self.permit = spin(&self.shared.table.permit);
-        }
-        self.has_permit()
-    }
-
-    /// Takes the permit, or gives up after a few milliseconds.
-    pub(crate) fn wait_for_permit(&mut self) -> bool {
-        self.assert_may_wait();
-        if self.permit.is_none() {
-            self.permit = self.shared.table.permit.try_lock_arc_for(WAIT);
-        }
-        self.has_permit()
-    }
-
-    fn assert_may_wait(&self) {
+    pub(super) fn assert_may_wait(&self) {
         assert!(
             self.held.is_empty() || self.has_permit(),
             "waiting under a latch needs the permit"
@@ -320,10 +299,13 @@ impl Stores {
     pub(crate) fn release_stores(&mut self) {
         if !self.held.is_empty() {
             self.release_held();
+        } else if self.share.is_some() {
+            self.share = None;
         }
     }
 
     fn release_held(&mut self) {
+        self.share = None;
         while let Some(id) = self.held.pop() {
             let latch = &mut self.latches[id.index()];
             latch.is_used = false;
@@ -332,8 +314,8 @@ impl Stores {
                 !store.log.has_staged(),
                 "effects are committed under their latch"
             );
-            if store.is_limited {
-                self.shared.ranking.report(id, store);
+            if store.is_limited && self.shared.ranking.report(id, store) {
+                *self.counts[Sharing::CounterWrites as usize].get_mut() += 1;
             }
             if store.keyspace.has_garbage() {
                 let reclaimer = self.reclaimer.as_deref();
@@ -362,7 +344,7 @@ impl Stores {
 }
 
 #[inline]
-fn spin<T>(mutex: &Arc<Mutex<T>>) -> Option<ArcMutexGuard<RawMutex, T>> {
+pub(super) fn spin<T>(mutex: &Arc<Mutex<T>>) -> Option<ArcMutexGuard<RawMutex, T>> {
     for _ in 0..SPINS {
         if let Some(guard) = mutex.try_lock_arc() {
             return Some(guard);

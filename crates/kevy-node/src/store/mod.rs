@@ -14,16 +14,18 @@ mod latches;
 pub mod lock_table;
 mod log_buffer;
 mod ordered_slots;
+mod permit;
 mod ranking;
 mod readers;
 mod reclaiming;
 mod redis_feed;
 mod shared;
+mod split_map;
 mod waiters;
 mod watches;
 mod watermark;
 
-use crate::base::ShardConfig;
+use crate::base::{ShardConfig, Sharing};
 pub(crate) use admission::Admission;
 use admission::AdmissionView;
 use claims::Claims;
@@ -31,6 +33,7 @@ pub(crate) use claims::Waiting;
 use committing::Committing;
 pub(crate) use data::{Replacement, Store, eviction_policy, key_of, track_access};
 pub(crate) use database_key::{DatabaseKey, KeyRef};
+use std::cell::Cell;
 
 pub(crate) use feeding::ScopeSet;
 use kevy_engine::Effects;
@@ -42,13 +45,14 @@ use latches::Latch;
 pub(crate) use lock_table::{Access, Claim, Ticket};
 use ordered_slots::OrderedSlots;
 use parking_lot::{ArcMutexGuard, RawMutex};
+pub(crate) use readers::Listeners;
 pub use reclaiming::{Garbage, Reclaimer};
 pub(crate) use shared::BACKLOG_BYTES;
 use shared::Backpressure;
 pub(crate) use shared::SharedStores;
 use std::fmt;
 use std::sync::Arc;
-pub(crate) use waiters::BlockedRequest;
+pub(crate) use waiters::{BlockedRequest, Needs};
 use watermark::Watermark;
 pub(crate) use watermark::{Dependencies, StreamProgress, UnstableKeys};
 
@@ -63,6 +67,10 @@ pub(crate) struct Stores {
     locked: Vec<ShardId>,
     permit: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     is_exclusive: bool,
+    /// Held while this shard shares the permit.
+    share: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
+    /// By [`Sharing`].
+    counts: [Cell<u64>; Sharing::FIELDS.len()],
     /// Effects of the command at work.
     effects: Effects,
     /// The effects of the unit at work, for the followers of scopes.
@@ -87,6 +95,8 @@ impl Stores {
             is_exclusive: false,
             held: Vec::new(),
             permit: None,
+            share: None,
+            counts: Default::default(),
             effects: Effects::off(),
 
             admission: AdmissionView::new(config),
@@ -115,6 +125,16 @@ impl Stores {
     }
 
     #[inline]
+    pub(crate) fn count(&self, access: Sharing) {
+        self.counts[access as usize].update(|count| count + 1);
+    }
+
+    /// What was counted since the last call, by [`Sharing`].
+    pub(crate) fn take_counts(&self) -> impl Iterator<Item = u64> {
+        self.counts.iter().map(Cell::take)
+    }
+
+    #[inline]
     pub(crate) fn ordered_slots(&self) -> &OrderedSlots {
         &self.shared.ordered_slots
     }
@@ -137,7 +157,10 @@ impl Stores {
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(
-            self.held.is_empty() && self.locked.is_empty() && self.permit.is_none(),
+            self.held.is_empty()
+                && self.locked.is_empty()
+                && self.permit.is_none()
+                && self.share.is_none(),
             "no latch is held across a turn"
         );
         assert!(

@@ -1,8 +1,10 @@
-//! The slots of keys whose waiters only a unit with all stores may serve. Batches do not write to them.
+//! The slots of keys whose waiters only the holder of the permit may serve. Batches do not write to them.
 
+use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::slot::slot_of;
+use parking_lot::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
 /// Slots that are equal modulo this share a counter.
 const COUNTERS: usize = 4096;
@@ -12,18 +14,39 @@ const COUNTERS: usize = 4096;
 pub(crate) struct OrderedSlots {
     total: AtomicUsize,
     counters: Box<[AtomicU32]>,
-}
-
-impl Default for OrderedSlots {
-    fn default() -> Self {
-        Self {
-            total: AtomicUsize::new(0),
-            counters: (0..COUNTERS).map(|_| AtomicU32::new(0)).collect(),
-        }
-    }
+    /// A key for which a pop waits has got another type. The pop must then look at all of its keys, which may fail it.
+    has_wrong_type: AtomicBool,
+    /// By store: connections that were served without it, and may still be queued there. Its owner takes them in each cron.
+    served: Box<[Mutex<Vec<ConnectionId>>]>,
 }
 
 impl OrderedSlots {
+    pub(super) fn new(stores: u16) -> Self {
+        Self {
+            total: AtomicUsize::new(0),
+            counters: (0..COUNTERS).map(|_| AtomicU32::new(0)).collect(),
+            has_wrong_type: AtomicBool::new(false),
+            served: (0..stores).map(|_| Mutex::default()).collect(),
+        }
+    }
+
+    pub(crate) fn has_wrong_type(&self) -> bool {
+        self.has_wrong_type.load(Relaxed)
+    }
+
+    /// This holds until no ordered waiter is left.
+    pub(crate) fn note_wrong_type(&self) {
+        self.has_wrong_type.store(true, Relaxed);
+    }
+
+    pub(crate) fn note_served(&self, store: ShardId, connection: ConnectionId) {
+        self.served[store.index()].lock().push(connection);
+    }
+
+    pub(super) fn take_served(&self, store: ShardId) -> Vec<ConnectionId> {
+        std::mem::take(&mut self.served[store.index()].lock())
+    }
+
     #[inline]
     pub(crate) fn any(&self) -> bool {
         self.total.load(Relaxed) > 0
@@ -34,8 +57,15 @@ impl OrderedSlots {
         self.counter(slot).load(Relaxed) > 0
     }
 
+    #[inline]
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
+        self.any() && self.contains(slot_of(key))
+    }
+
     pub(super) fn add(&self, key: &[u8]) {
-        self.total.fetch_add(1, Relaxed);
+        if self.total.fetch_add(1, Relaxed) == 0 {
+            self.has_wrong_type.store(false, Relaxed);
+        }
         self.counter(slot_of(key)).fetch_add(1, Relaxed);
     }
 

@@ -25,7 +25,7 @@ const GROWTH_PART: usize = 32;
 /// Kept up only under `maxmemory`.
 #[derive(Debug)]
 pub(super) struct Ranking {
-    /// The sum of [`Store::own_bytes`].
+    /// The sum of [`Store::own_bytes`], each rounded up by at most twice [`credit_bytes`].
     own_bytes: CachePadded<AtomicUsize>,
     /// The age of `allkeys-tinylfu`.
     age: CachePadded<AtomicU32>,
@@ -65,6 +65,15 @@ impl Rank {
     }
 }
 
+/// How much more than it uses a store reports, so that most writes leave the shared counter alone. Small limits are counted exactly.
+pub(super) fn credit_bytes(limit_bytes: u64, stores: u16) -> usize {
+    const LIMIT_PART: u64 = 8192;
+    match limit_bytes / LIMIT_PART / u64::from(stores.max(1)) {
+        bytes @ 1024.. if stores > 1 => bytes.min(16 * 1024) as usize,
+        _ => 0,
+    }
+}
+
 impl Ranking {
     pub(super) fn new(shards: u16) -> Self {
         Self {
@@ -74,11 +83,14 @@ impl Ranking {
         }
     }
 
-    pub(super) fn report(&self, id: ShardId, store: &mut Store) {
+    /// Returns whether it has written the counter that all stores share.
+    pub(super) fn report(&self, id: ShardId, store: &mut Store) -> bool {
         let used = store.own_bytes();
-        let before = std::mem::replace(&mut store.reported_bytes, used);
-        if used != before {
-            self.own_bytes.fetch_add(used.wrapping_sub(before), Relaxed);
+        let is_outdated = !(used..=used + 2 * store.credit_bytes).contains(&store.reported_bytes);
+        if is_outdated {
+            let before = std::mem::replace(&mut store.reported_bytes, used + store.credit_bytes);
+            self.own_bytes
+                .fetch_add(store.reported_bytes.wrapping_sub(before), Relaxed);
         }
         let (published, keys) = (
             &self.by_store[id.index()],
@@ -93,6 +105,7 @@ impl Ranking {
         if (store.ranked_keys).is_none_or(|ranked| keys > ranked + ranked / GROWTH_PART) {
             published.cut.store(UNKNOWN, Relaxed);
         }
+        is_outdated
     }
 
     fn rank(&self, id: ShardId) -> Rank {
@@ -144,7 +157,11 @@ impl Stores {
     #[inline]
     pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
         let store = self.latched(id);
-        (self.own_bytes() + store.own_bytes() as u64).saturating_sub(store.reported_bytes as u64)
+        let used = store.own_bytes();
+        let counted = store
+            .reported_bytes
+            .clamp(used, used + 2 * store.credit_bytes);
+        (self.own_bytes() + counted as u64).saturating_sub(store.reported_bytes as u64)
     }
 
     /// Memory of the keys of scopes that it follows, while `maxmemory` is set.
@@ -237,7 +254,8 @@ impl Stores {
         self.get(id).keyspace.set_age(age);
     }
 
-    fn report(&mut self, id: ShardId) {
+    /// Lets other shards see what a latched store holds now.
+    pub(crate) fn report(&mut self, id: ShardId) {
         let store = self.latches[id.index()].guard.as_mut();
         self.shared
             .ranking

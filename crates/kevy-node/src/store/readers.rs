@@ -1,14 +1,14 @@
 //! Who has cached which keys of a store, and who listens for prefixes.
 
-use super::data::shrink;
+use super::split_map::SplitMap;
 use bytes::Bytes;
-use foldhash::quality::FixedState;
-use hashbrown::HashMap;
 use kevy_proto::ids::ConnectionId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-/// This part of the keys is chosen to go at a time.
-const VICTIMS_PART: usize = 64;
+/// The connections that listen for one prefix. A change of a key shares them, and so costs the same for any number.
+pub(crate) type Listeners = Arc<BTreeSet<ConnectionId>>;
+
 /// What one prefix of one listener takes in the trees.
 const PREFIX_BYTES: usize = 256;
 
@@ -16,18 +16,16 @@ const PREFIX_BYTES: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
     /// `tracking-table-max-keys` bounds the keys. Connections that are gone stay until the key changes.
-    readers: HashMap<Box<[u8]>, Readers, FixedState>,
+    readers: SplitMap<Readers>,
     /// What the keys and their readers take outside of the table.
     reader_bytes: usize,
     /// Readers of all keys together.
     items: usize,
     /// The same in every store.
-    listeners: BTreeMap<Bytes, BTreeSet<ConnectionId>>,
+    listeners: BTreeMap<Bytes, Listeners>,
     longest_prefix: usize,
     listener_bytes: usize,
     prefixes_of: BTreeMap<ConnectionId, Vec<Bytes>>,
-    /// The keys that go next. Finding the first of a hash table gets slower with each that is removed.
-    victims: Vec<Bytes>,
 }
 
 /// Those who have cached one key. Mostly it is one, which takes no allocation.
@@ -96,11 +94,9 @@ impl TrackingTable {
             + self.listener_bytes
     }
 
-    pub(super) fn shrink(&mut self) {
-        shrink(&mut self.readers);
-        if self.readers.len() < self.victims.capacity() {
-            self.victims = Vec::new();
-        }
+    /// As [`SplitMap::shrink`].
+    pub(crate) fn shrink(&mut self) -> bool {
+        self.readers.shrink()
     }
 
     pub(crate) fn add_reader(&mut self, key: &[u8], reader: ConnectionId) {
@@ -128,36 +124,19 @@ impl TrackingTable {
     }
 
     pub(crate) fn forget_readers(&mut self) {
-        self.readers = HashMap::default();
-        (self.items, self.reader_bytes, self.victims) = (0, 0, Vec::new());
+        self.readers.clear();
+        (self.items, self.reader_bytes) = (0, 0);
     }
 
     /// A key to give up, if there are more than `limit`.
-    pub(crate) fn victim_above(&mut self, limit: usize) -> Option<Bytes> {
-        while self.keys() > limit {
-            match self.victims.pop() {
-                Some(key) if self.readers.contains_key(&key[..]) => return Some(key),
-                Some(_) => {}
-                None => {
-                    let count = self.readers.capacity().div_ceil(VICTIMS_PART);
-                    let keys = self.readers.keys().take(count);
-                    self.victims
-                        .extend(keys.map(|key| Bytes::copy_from_slice(key)));
-                }
-            }
-        }
-        None
+    pub(crate) fn victim_above(&mut self, limit: usize) -> Option<Vec<u8>> {
+        (self.keys() > limit).then(|| self.readers.any_key().map(<[u8]>::to_vec))?
     }
 
     pub(crate) fn add_listener(&mut self, listener: ConnectionId, prefixes: &[Bytes]) {
         for prefix in prefixes {
             self.longest_prefix = self.longest_prefix.max(prefix.len());
-            if self
-                .listeners
-                .entry(prefix.clone())
-                .or_default()
-                .insert(listener)
-            {
+            if Arc::make_mut(self.listeners.entry(prefix.clone()).or_default()).insert(listener) {
                 self.listener_bytes += PREFIX_BYTES + prefix.len();
                 self.prefixes_of
                     .entry(listener)
@@ -171,7 +150,7 @@ impl TrackingTable {
         for prefix in self.prefixes_of.remove(&listener).unwrap_or_default() {
             self.listener_bytes -= PREFIX_BYTES + prefix.len();
             if let Some(listeners) = self.listeners.get_mut(&prefix) {
-                listeners.remove(&listener);
+                Arc::make_mut(listeners).remove(&listener);
                 if listeners.is_empty() {
                     self.listeners.remove(&prefix);
                 }
@@ -182,12 +161,9 @@ impl TrackingTable {
         }
     }
 
-    /// Who listens for a prefix of `key`, and for which.
-    pub(crate) fn listeners(&self, key: &[u8]) -> impl Iterator<Item = (ConnectionId, &Bytes)> {
+    /// The prefixes of `key` that have listeners.
+    pub(crate) fn listeners(&self, key: &[u8]) -> impl Iterator<Item = (&Bytes, &Listeners)> {
         let lengths = 0..=key.len().min(self.longest_prefix);
-        let found = lengths.filter_map(|length| self.listeners.get_key_value(&key[..length]));
-        found.flat_map(|(prefix, listeners)| {
-            listeners.iter().map(move |listener| (*listener, prefix))
-        })
+        lengths.filter_map(|length| self.listeners.get_key_value(&key[..length]))
     }
 }

@@ -4,6 +4,7 @@ use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
 use super::ordered_slots::OrderedSlots;
+use super::permit::Permit;
 use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
 use super::redis_feed::RedisFeed;
@@ -28,6 +29,7 @@ pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SharedStores {
     pub(super) table: Table,
+    pub(super) permit: Permit,
     pub(super) ranking: Ranking,
     pub(super) admissions: Admissions,
     pub(super) lanes: Lanes<Changed>,
@@ -46,7 +48,7 @@ pub(crate) struct SharedStores {
 impl SharedStores {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         let mut rng = Rng::from_seed(config.seed);
-        let ordered_slots = Arc::default();
+        let ordered_slots = Arc::new(OrderedSlots::new(shards));
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
@@ -61,6 +63,7 @@ impl SharedStores {
 
         Self {
             table: Table::new(stores),
+            permit: Permit::new(shards),
             ranking: Ranking::new(shards),
             admissions: Admissions::new(shards, &Admission::initial(config)),
             lanes: Lanes::new(shards.into()),

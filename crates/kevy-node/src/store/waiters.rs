@@ -29,10 +29,19 @@ pub(crate) struct BlockedRequest {
     pub(crate) awaited: Awaited,
     /// The stores of all its keys.
     pub(crate) stores: Vec<ShardId>,
-    /// Only a unit that holds all stores serves it, for example because it has several.
-    pub(crate) is_ordered: bool,
+    pub(crate) needs: Needs,
     /// Cleared by whoever serves or cancels it, so that exactly one of the two happens.
     pub(crate) is_waiting: Mutex<bool>,
+}
+
+/// What a unit must hold to serve a waiter. A waiter that needs the permit or more is *ordered*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Needs {
+    /// The store of all its keys.
+    Store,
+    /// It pops from one of several stores. Its other keys are empty as long as it waits, because whoever writes them has the permit too.
+    Permit,
+    AllStores,
 }
 
 /// The waiters of one store.
@@ -42,8 +51,6 @@ pub(crate) struct Waiters {
     /// Invariant: no queue is empty.
     queues: HashMap<DatabaseKey, Queue, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
-    /// How many are [`BlockedRequest::is_ordered`].
-    ordered: usize,
     ordered_slots: Arc<OrderedSlots>,
     /// How many keys are awaited for a consumer group, whose readers must hear that the key is gone.
     keys_of_consumers: usize,
@@ -55,14 +62,10 @@ pub(crate) struct Waiters {
 #[derive(Debug, Default)]
 struct Queue {
     /// Invariant: none is empty.
-    by_kind: Vec<(WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>)>,
+    by_kind: HashMap<WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
+    /// How many waiters have each of the [`Needs`].
+    by_needs: [u32; 3],
     consumers: usize,
-}
-
-impl Queue {
-    fn position(&self, kind: &WaiterKind) -> Option<usize> {
-        self.by_kind.iter().position(|(of, _)| of == kind)
-    }
 }
 
 #[derive(Debug)]
@@ -79,7 +82,6 @@ impl Waiters {
             next_place: 0,
             queues: HashMap::default(),
             by_connection: HashMap::default(),
-            ordered: 0,
             ordered_slots,
             keys_of_consumers: 0,
             claimers: BTreeSet::new(),
@@ -96,14 +98,37 @@ impl Waiters {
         shrink(&mut self.by_connection);
     }
 
-    /// Whether serving a waiter may need the permit and other stores.
-    #[inline]
-    pub(crate) fn has_ordered(&self) -> bool {
-        self.ordered > 0
+    /// What it takes to serve all waiters of a key.
+    pub(crate) fn needs(&self, key: KeyRef<'_>) -> Needs {
+        let counts = self
+            .queues
+            .get(&key)
+            .map(|queue| queue.by_needs)
+            .unwrap_or_default();
+        [Needs::AllStores, Needs::Permit]
+            .into_iter()
+            .find(|needs| counts[*needs as usize] > 0)
+            .unwrap_or(Needs::Store)
     }
 
-    pub(crate) fn is_awaited(&self, key: KeyRef<'_>) -> bool {
-        self.queues.contains_key(&key)
+    /// Whether a waiter with [`Needs::Permit`] is queued for a key.
+    pub(crate) fn has_wide_pops(&self, key: KeyRef<'_>) -> bool {
+        self.queues
+            .get(&key)
+            .is_some_and(|queue| queue.by_needs[Needs::Permit as usize] > 0)
+    }
+
+    /// Removes the waiters of this store, `id`, that were served from another one.
+    pub(crate) fn remove_served(&mut self, id: ShardId) {
+        for connection in self.ordered_slots.take_served(id) {
+            if self
+                .by_connection
+                .get(&connection)
+                .is_some_and(|of| !*of.waiter.is_waiting.lock())
+            {
+                self.remove(connection);
+            }
+        }
     }
 
     /// Whether an effect on a key may be of use to a waiter.
@@ -152,12 +177,19 @@ impl Waiters {
 
     /// Queues `waiter` for one of its keys.
     pub(crate) fn add(&mut self, waiter: &Arc<BlockedRequest>, key: &[u8]) {
+        // The connection's last wait may have been served from another store.
+        if self
+            .by_connection
+            .get(&waiter.connection)
+            .is_some_and(|of| !Arc::ptr_eq(&of.waiter, waiter))
+        {
+            self.remove(waiter.connection);
+        }
         let registered = self
             .by_connection
             .entry(waiter.connection)
             .or_insert_with(|| {
                 self.next_place += 1;
-                self.ordered += usize::from(waiter.is_ordered);
                 if waiter.awaited == Awaited::Group && claims_idle_entries(waiter.request.args()) {
                     self.claimers.insert(waiter.connection);
                 }
@@ -168,28 +200,17 @@ impl Waiters {
                     waiter: Arc::clone(waiter),
                 }
             });
-        debug_assert!(
-            Arc::ptr_eq(&registered.waiter, waiter),
-            "an earlier wait was removed"
-        );
-        if waiter.is_ordered {
+
+        if waiter.needs > Needs::Store {
             self.ordered_slots.add(key);
         }
         let key = KeyRef::new(waiter.database, key);
         registered.keys.push(key.owned());
         let queue = self.queues.entry(key.owned()).or_default();
-        let at = queue.position(&registered.kind).unwrap_or_else(|| {
-            // Most keys have waiters of only one kind.
-            queue.by_kind.reserve_exact(queue.by_kind.is_empty().into());
-            queue
-                .by_kind
-                .push((registered.kind.clone(), BTreeMap::new()));
-            queue.by_kind.len() - 1
-        });
-        let (_, alike) = &mut queue.by_kind[at];
-        if alike.insert(registered.place, Arc::clone(waiter)).is_none()
-            && waiter.awaited == Awaited::Group
-        {
+        let alike = queue.by_kind.entry(registered.kind.clone()).or_default();
+        let is_new = alike.insert(registered.place, Arc::clone(waiter)).is_none();
+        queue.by_needs[waiter.needs as usize] += u32::from(is_new);
+        if is_new && waiter.awaited == Awaited::Group {
             self.keys_of_consumers += usize::from(queue.consumers == 0);
             queue.consumers += 1;
         }
@@ -205,19 +226,19 @@ impl Waiters {
         else {
             return;
         };
-        self.ordered -= usize::from(waiter.is_ordered);
         self.claimers.remove(&connection);
         for key in keys {
-            if waiter.is_ordered {
+            if waiter.needs > Needs::Store {
                 self.ordered_slots.remove(&key.key);
             }
             if let Some(queue) = self.queues.get_mut(&key)
-                && let Some(at) = queue.position(&kind)
-                && queue.by_kind[at].1.remove(&place).is_some()
+                && let Some(alike) = queue.by_kind.get_mut(&kind)
+                && alike.remove(&place).is_some()
             {
-                if queue.by_kind[at].1.is_empty() {
-                    queue.by_kind.swap_remove(at);
+                if alike.is_empty() {
+                    queue.by_kind.remove(&kind);
                 }
+                queue.by_needs[waiter.needs as usize] -= 1;
                 if waiter.awaited == Awaited::Group {
                     queue.consumers -= 1;
                     self.keys_of_consumers -= usize::from(queue.consumers == 0);
@@ -229,17 +250,37 @@ impl Waiters {
         }
     }
 
-    /// The first waiter behind `place` that has a use for what `key` holds, and its place. Places begin at 1.
-    pub(crate) fn next(
+    /// The kinds of waiters that have a use for what `key` holds, each by the place of its first waiter.
+    pub(crate) fn suited(
         &self,
         key: KeyRef<'_>,
         entry: Option<&Entry>,
-        (place, now): (u64, Now),
-    ) -> Option<(u64, Arc<BlockedRequest>)> {
-        let kinds = self.queues.get(&key)?.by_kind.iter();
+        now: Now,
+    ) -> BTreeMap<u64, WaiterKind> {
+        let kinds = self
+            .queues
+            .get(&key)
+            .into_iter()
+            .flat_map(|queue| &queue.by_kind);
         let suited = kinds.filter(|(kind, _)| kind.suits(entry, now));
-        let firsts = suited.filter_map(|(_, alike)| alike.range(place + 1..).next());
-        let (place, waiter) = firsts.min_by_key(|(place, _)| **place)?;
-        Some((*place, Arc::clone(waiter)))
+        suited
+            .filter_map(|(kind, alike)| Some((*alike.keys().next()?, kind.clone())))
+            .collect()
+    }
+
+    /// Takes the first waiter of the `suited` kinds that still has a use for what `key` holds.
+    pub(crate) fn next(
+        &self,
+        suited: &mut BTreeMap<u64, WaiterKind>,
+        key: KeyRef<'_>,
+        entry: Option<&Entry>,
+        now: Now,
+    ) -> Option<Arc<BlockedRequest>> {
+        let (place, kind) =
+            std::iter::from_fn(|| suited.pop_first()).find(|(_, kind)| kind.suits(entry, now))?;
+        let mut alike = self.queues.get(&key)?.by_kind.get(&kind)?.range(place..);
+        let (_, waiter) = alike.next()?;
+        suited.extend(alike.next().map(|(place, _)| (*place, kind)));
+        Some(Arc::clone(waiter))
     }
 }

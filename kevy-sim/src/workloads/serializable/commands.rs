@@ -170,6 +170,9 @@ const TIMEOUTS_SECONDS: &[&str] = &["0.002", "0.02", "0.1"];
 const SUBSCRIBES: &[&str] = &["SUBSCRIBE c0", "SUBSCRIBE c3", "PSUBSCRIBE c*"];
 const UNSUBSCRIBES: &[&str] = &["UNSUBSCRIBE c0", "UNSUBSCRIBE c3", "PUNSUBSCRIBE c*"];
 
+/// The pattern of all keyspace events.
+pub const EVENTS: &str = "__keyspace@0__:*";
+
 /// What a connection sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -306,6 +309,21 @@ impl Generator {
                 requests.push(self.simple_request());
             }
         }
+        requests
+    }
+
+    /// What a connection sends that has subscribed to all keyspace events. Its replies have exact places among them.
+    pub fn event_listener(&mut self, role: Role, actions: u32) -> Vec<Request> {
+        let action = |_| {
+            if role == Role::Mixed {
+                self.command()
+            } else {
+                request(["PING"])
+            }
+        };
+        let mut requests: Vec<_> = (0..actions).map(action).collect();
+        // Every event is due before this reply, so a lost one shows.
+        requests.push(request(["PUNSUBSCRIBE", EVENTS]));
         requests
     }
 

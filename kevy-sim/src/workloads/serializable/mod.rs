@@ -4,7 +4,7 @@
 
 mod commands;
 
-pub use commands::{Generator, Role};
+pub use commands::{EVENTS, Generator, Role};
 
 use crate::checks::serializable::blocked_clients;
 use crate::client::{ANSWER_WITHIN, Client, Failure, Player};
@@ -20,6 +20,9 @@ const ACTIONS_PER_ROUND: u32 = 18;
 const WAITERS: u32 = 2;
 /// How many rounds with simple pipelines every second seed adds.
 const PIPELINE_ROUNDS: u32 = 8;
+/// How many such rounds follow with a subscriber to keyspace events, and how many requests that sends in each.
+const EVENT_ROUNDS: u32 = 6;
+const LISTENER_ACTIONS: u32 = 4;
 /// How many clients send one in such a round, at most.
 const PIPELINES_MAX: u64 = 3;
 
@@ -43,7 +46,7 @@ pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
         if left == 0 && player.context.options.seed.is_multiple_of(2) {
             pipeline_rounds(&mut player, &mut coordinator).await?;
         }
-        round(&mut player, &mut coordinator, 0, left == 0).await?;
+        round(&mut player, &mut coordinator, (0, false), left == 0).await?;
     }
     Ok(())
 }
@@ -52,9 +55,15 @@ pub(super) async fn play(mut player: Player) -> Result<(), Failure> {
 async fn pipeline_rounds(player: &mut Player, coordinator: &mut Client) -> Result<(), Failure> {
     let own = Rng::from_seed(player.context.options.seed ^ 0x919e);
     let saved = std::mem::replace(&mut player.rng, own);
-    for _ in 0..PIPELINE_ROUNDS {
+    for number in 0..PIPELINE_ROUNDS + EVENT_ROUNDS {
         let pipelines = 1 + player.rng.below(PIPELINES_MAX) as u32;
-        round(player, coordinator, pipelines, false).await?;
+        round(
+            player,
+            coordinator,
+            (pipelines, number >= PIPELINE_ROUNDS),
+            false,
+        )
+        .await?;
     }
     player.rng = saved;
     Ok(())
@@ -64,7 +73,7 @@ async fn pipeline_rounds(player: &mut Player, coordinator: &mut Client) -> Resul
 async fn round(
     player: &mut Player,
     coordinator: &mut Client,
-    pipelines: u32,
+    (pipelines, has_events): (u32, bool),
     is_last: bool,
 ) -> Result<(), Failure> {
     let options = player.context.options.clone();
@@ -73,6 +82,11 @@ async fn round(
         _ => Generator::for_pipelines(player.rng.next_u64(), options.keys),
     };
     coordinator.call(request(["FLUSHALL"])).await?;
+    if has_events {
+        coordinator
+            .call(request(["CONFIG", "SET", "notify-keyspace-events", "KA"]))
+            .await?;
+    }
     let (mut waiters, mut releases) = (Tasks::default(), Vec::new());
     if generator.has_lists() && player.rng.below(3) == 0 {
         for count in 1..=WAITERS {
@@ -86,7 +100,7 @@ async fn round(
     exchange(coordinator, generator.initial_writes(releases.is_empty())).await?;
     // What a vanished client sent may run at any later time, so no round may follow.
     let may_vanish = is_last && options.faults.vanish_permille > 0;
-    race(player, &mut generator, pipelines, may_vanish).await?;
+    race(player, &mut generator, (pipelines, has_events), may_vanish).await?;
     exchange(coordinator, releases).await?;
     join(waiters).await?;
     exchange(coordinator, generator.final_reads()).await
@@ -96,11 +110,24 @@ async fn round(
 async fn race(
     player: &mut Player,
     generator: &mut Generator,
-    pipelines: u32,
+    (pipelines, has_events): (u32, bool),
     may_vanish: bool,
 ) -> Result<(), Failure> {
     let options = player.context.options.clone();
     let mut clients = Vec::new();
+    if has_events {
+        let mut client = connect(player, options.clients + WAITERS + 1).await?;
+        let role = pick(&mut player.rng, &[Role::Subscriber, Role::Mixed]);
+        if role == Role::Mixed {
+            client.call(request(["HELLO", "3"])).await?;
+        }
+        client.call(request(["PSUBSCRIBE", EVENTS])).await?;
+        let (requests, rng) = (
+            generator.event_listener(role, LISTENER_ACTIONS),
+            Rng::from_seed(player.rng.next_u64()),
+        );
+        clients.push(converse(client, requests, 1, Ending::Read, rng));
+    }
     for number in 1..=options.clients {
         let mut client = connect(player, number).await?;
         let role = generator.role();

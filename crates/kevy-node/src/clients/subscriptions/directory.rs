@@ -1,10 +1,10 @@
 //! How many subscribers each shard of the process has for each channel and pattern.
 
 use super::{Subscribed, Topic};
+use crate::clients::read_mostly::ReadMostly;
 use bytes::Bytes;
 use kevy_engine::glob;
 use kevy_proto::ids::ShardId;
-use parking_lot::RwLock;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,13 +13,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 type Counts = BTreeMap<Bytes, BTreeMap<ShardId, usize>>;
 
 /// The subscriptions of all shards.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Directory {
-    by_topic: RwLock<[Counts; 3]>,
+    by_topic: ReadMostly<[Counts; 3]>,
     total: AtomicUsize,
 }
 
 impl Directory {
+    pub(in crate::clients) fn new(shards: u16) -> Self {
+        Self {
+            by_topic: ReadMostly::new(shards),
+            total: AtomicUsize::new(0),
+        }
+    }
+
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.total.load(Ordering::SeqCst) == 0
@@ -61,6 +68,7 @@ impl Directory {
     /// How many deliveries a message on `channel` makes, and on which shards.
     pub(super) fn receivers(
         &self,
+        reader: ShardId,
         channel: &[u8],
         sharded: bool,
     ) -> (usize, SmallVec<[ShardId; 8]>) {
@@ -68,7 +76,7 @@ impl Directory {
         if self.is_empty() {
             return (total, shards);
         }
-        let by_topic = self.by_topic.read();
+        let by_topic = self.by_topic.read(reader);
         let topic = if sharded {
             Topic::ShardChannel
         } else {
@@ -90,27 +98,27 @@ impl Directory {
         (total, shards)
     }
 
-    pub(crate) fn has_receivers(&self, channel: &[u8], sharded: bool) -> bool {
-        self.receivers(channel, sharded).0 > 0
+    pub(crate) fn has_receivers(&self, reader: ShardId, channel: &[u8], sharded: bool) -> bool {
+        self.receivers(reader, channel, sharded).0 > 0
     }
 
     /// What somebody listens to, sorted.
     pub(crate) fn names(&self, topic: Topic) -> Vec<Bytes> {
-        self.by_topic.read()[topic as usize]
-            .keys()
-            .cloned()
-            .collect()
+        self.by_topic
+            .inspect(|all| all[topic as usize].keys().cloned().collect())
     }
 
     /// How many names have subscribers.
     pub(crate) fn len(&self, topic: Topic) -> usize {
-        self.by_topic.read()[topic as usize].len()
+        self.by_topic.inspect(|all| all[topic as usize].len())
     }
 
     pub(crate) fn subscribers(&self, topic: Topic, name: &[u8]) -> usize {
-        self.by_topic.read()[topic as usize]
-            .get(name)
-            .map_or(0, |shards| shards.values().sum())
+        self.by_topic.inspect(|all| {
+            all[topic as usize]
+                .get(name)
+                .map_or(0, |shards| shards.values().sum())
+        })
     }
 }
 

@@ -57,7 +57,7 @@ impl Clients {
         }
     }
 
-    fn tell_changed(
+    pub(super) fn tell_changed(
         &mut self,
         env: &mut Env,
         connection: ConnectionId,
@@ -123,6 +123,11 @@ impl Clients {
         if self.session_of(to).is_some() {
             return self.push_invalidation(env, to, keys);
         }
+        self.report_broken(from);
+    }
+
+    /// Tells a client, if it is still there, that nobody is at the other end of its redirection.
+    pub(super) fn report_broken(&mut self, from: ConnectionId) {
         let broken = Invalidation::RedirectionBroken(from);
         self.mail(Address::Connection(from), Mail::Invalidation(broken));
     }
@@ -134,21 +139,10 @@ impl Clients {
         keys: Option<&[Bytes]>,
     ) {
         self.push_message(env, connection, |session, out| {
-            let version = session.client.version;
-            let mut encoder = Encoder::new(out, version);
-            match version {
-                RespVersion::V3 => {
-                    encoder.push(2);
-                    encoder.bulk(b"invalidate");
-                }
-                RespVersion::V2 if session.subscribed.any() => {
-                    encoder.array(3);
-                    encoder.bulk(b"message");
-                    encoder.bulk(CHANNEL);
-                }
-                // Nothing can be told to it.
-                RespVersion::V2 => return,
+            if !encode_head(session, out) {
+                return;
             }
+            let mut encoder = Encoder::new(out, session.client.version);
             match keys {
                 None => encoder.null(),
                 Some(keys) => {
@@ -202,4 +196,22 @@ impl Clients {
         let slot = *self.connections.get(&connection)?;
         self.session_mut(slot)
     }
+}
+
+/// Appends all of an invalidation but its keys. False if the session's protocol has no way to tell it.
+pub(super) fn encode_head(session: &Session, out: &mut BytesMut) -> bool {
+    let mut encoder = Encoder::new(out, session.client.version);
+    match session.client.version {
+        RespVersion::V3 => {
+            encoder.push(2);
+            encoder.bulk(b"invalidate");
+        }
+        RespVersion::V2 if session.subscribed.any() => {
+            encoder.array(3);
+            encoder.bulk(b"message");
+            encoder.bulk(CHANNEL);
+        }
+        RespVersion::V2 => return false,
+    }
+    true
 }

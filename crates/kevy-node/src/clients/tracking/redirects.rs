@@ -5,23 +5,27 @@ use super::Invalidation;
 use super::client::{Mode, Tracking};
 use crate::clients::Clients;
 use crate::clients::mail::{Address, Mail};
+use crate::clients::read_mostly::ReadMostly;
 use bytes::Bytes;
 use kevy_proto::ids::ConnectionId;
-use parking_lot::RwLock;
 use std::collections::BTreeMap;
 
 /// The redirections of all shards' sessions.
-#[derive(Debug, Default)]
-pub(crate) struct Redirects(RwLock<BTreeMap<ConnectionId, Redirect>>);
+#[derive(Debug)]
+pub(crate) struct Redirects(ReadMostly<BTreeMap<ConnectionId, Redirect>>);
 
 #[derive(Clone, Copy, Debug)]
-struct Redirect {
-    to: ConnectionId,
+pub(super) struct Redirect {
+    pub(super) to: ConnectionId,
     no_loop: bool,
-    is_broadcast: bool,
+    pub(super) is_broadcast: bool,
 }
 
 impl Redirects {
+    pub(in crate::clients) fn new(shards: u16) -> Self {
+        Self(ReadMostly::new(shards))
+    }
+
     /// Takes how a client tracks from now on.
     pub(crate) fn set(&self, client: ConnectionId, tracking: Option<&Tracking>) {
         let mut redirects = self.0.write();
@@ -45,6 +49,15 @@ impl Redirects {
 }
 
 impl Clients {
+    pub(super) fn redirect_of(&self, client: ConnectionId) -> Option<Redirect> {
+        self.shared
+            .redirects
+            .0
+            .read(self.shard)
+            .get(&client)
+            .copied()
+    }
+
     /// Mails changed keys, given with their causes, to whom the client `from` has chosen. False if it has chosen nobody.
     pub(crate) fn redirect_invalidation(
         &mut self,
@@ -52,7 +65,7 @@ impl Clients {
         keys: &[(Bytes, Option<ConnectionId>)],
         is_broadcast: bool,
     ) -> bool {
-        let Some(redirect) = self.shared.redirects.0.read().get(&from).copied() else {
+        let Some(redirect) = self.redirect_of(from) else {
             return false;
         };
         let wanted = keys

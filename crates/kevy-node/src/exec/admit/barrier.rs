@@ -2,7 +2,8 @@
 //!
 //! Some clients send `SUBSCRIBE`, do not wait for the confirmation, and start the work whose result is published. In one thread the
 //! subscription is always read first. So a message that would reach nobody waits until every shard has read its connections once
-//! more. Sessions share a barrier, and one covers all the input that a session has at its start.
+//! more. Sessions share a barrier, and one covers all the input that a session has at its start. A shard that the host
+//! knows to be idle has nothing to read, and is not woken.
 
 use crate::base::Slot;
 use crate::clients::{Session, State};
@@ -58,7 +59,7 @@ impl Shard {
             Handler::Node(row) if row.kind().publishes() => !self
                 .clients
                 .directory()
-                .has_receivers(args.at(1), row.kind() == Kind::ShardPublish),
+                .has_receivers(self.env.id(), args.at(1), row.kind() == Kind::ShardPublish),
             Handler::Node(_) | Handler::Engine(_) => false,
         };
         let must_wait = match (&session.queue, found.handler) {
@@ -83,8 +84,8 @@ impl Shard {
         barrier.due.append(&mut barrier.asked);
     }
 
-    /// Those that it found readable have been read.
-    pub(crate) fn note_read(&mut self) {
+    /// Those that it found readable have been read. `retain_busy` removes the shards that have no unread input.
+    pub(crate) fn note_read(&mut self, retain_busy: impl FnOnce(&mut Vec<ShardId>)) {
         while let Some(shard) = self.exec.barrier.due.pop() {
             self.send_control(shard, ControlMessage::BarrierPassed);
         }
@@ -92,8 +93,13 @@ impl Shard {
         if barrier.awaited == 0 && !barrier.next.is_empty() {
             std::mem::swap(&mut barrier.current, &mut barrier.next);
             barrier.moves = self.clients.moves();
-            self.exec.barrier.awaited = self.shards();
-            self.broadcast_control(ControlMessage::Barrier);
+            let mut asked = self.env.other_shards().collect();
+            retain_busy(&mut asked);
+            barrier.awaited = asked.len() as u16 + 1;
+            barrier.asked.push(self.env.id());
+            for shard in asked {
+                self.send_control(shard, ControlMessage::Barrier);
+            }
         }
     }
 

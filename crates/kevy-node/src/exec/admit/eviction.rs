@@ -84,6 +84,13 @@ impl Shard {
             && (policy == EvictionPolicy::NoEviction || policy.wants_expiry())
     }
 
+    /// Whether memory is short with what a latched store has gained, and no key may be evicted.
+    pub(in crate::exec) fn has_run_out_of_memory(&self, id: ShardId) -> bool {
+        self.may_run_out_of_memory()
+            && self.exceeds_maxmemory_with(id)
+            && self.stores.evictable_keys() == 0
+    }
+
     fn most_evictions(&self) -> usize {
         evictions_per_command(self.env.settings().memory.maxmemory_eviction_tenacity).max(1)
     }

@@ -1,19 +1,21 @@
 //! Decides whether a request runs now, later or in a batch, and takes the latches that it needs.
 
+use crate::base::Mutation;
 use crate::clients::{Session, notifies};
 use crate::exec::commands::NodeCommand;
 use crate::exec::parse::command_table::{Class, Found, Handler};
 use crate::exec::route::forward::may_write;
 use crate::exec::run::latching::Unavailable;
+use crate::metrics::Exclusive;
 use crate::scripting::Confinement;
 use crate::shard::Shard;
 use crate::store::KeyRef;
+use crate::store::Needs;
 use kevy_engine::Command;
 use kevy_engine::executor::Reach;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
-use kevy_proto::slot::slot_of;
 
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,13 +78,8 @@ impl Shard {
         self.exec.unit.is_out_of_memory = !self.make_room();
         self.exec.unit.unix_micros = None;
         self.exec.unit.selection = session.selection;
-        self.exec.unit.wanted.clear();
-        let next = match found.handler {
-            Handler::Engine(_) if session.queue.is_some() => Ok(Next::Unlatched),
-            Handler::Engine(_) => self.latch_for_keys(session, found, args),
-            Handler::Node(command) => self.latch_for_node(session, command, args),
-        };
-        let next = match next.and_then(|next| self.take_place(next, session, found, args)) {
+
+        let next = match self.take_place(session, found, args) {
             Ok(next) => next,
             Err(Unavailable::Busy) => Next::Busy,
             Err(Unavailable::Stalled) => {
@@ -104,31 +101,56 @@ impl Shard {
             self.exec.unit.scanned_store = self.scanned_store(session);
             self.exec.unit.is_node_local = self.is_node_local(session);
         }
-        // What earlier units have sent precedes this reply, and must not reach a subscription that begins now.
         let may_subscribe = next == Next::Unit && matches!(found.handler, Handler::Node(_));
-        if (session.is_listening() || may_subscribe) && self.clients.has_mail(&self.env) {
+        if session.is_listening() || may_subscribe {
+            self.follow_earlier_mail(session, next);
+        }
+        next
+    }
+
+    /// What earlier units have sent precedes the next reply, and must not reach a subscription that begins now.
+    fn follow_earlier_mail(&mut self, session: &mut Session, next: Next) {
+        // The tickets are looked at first: the mail of those that are closed by then is in the mailbox.
+        let needs_fence = session.is_listening()
+            && matches!(next, Next::Unit | Next::Unlatched)
+            && self.clients.has_open_tickets()
+            && !self.env.is_mutant(Mutation::UnfencedReply);
+        if self.clients.has_mail(&self.env) {
             self.clients
                 .deliver_mail_beside(&mut self.env, &self.metrics, &self.stores, session);
         }
         session.has_own_mail = false;
-        next
+        if needs_fence {
+            self.clients.fence_replies(session);
+            if next == Next::Unlatched {
+                self.flush_mail();
+            }
+        }
     }
 
     #[inline]
     fn take_place(
         &mut self,
-        next: Next,
         session: &Session,
         found: Found,
         args: Args<'_>,
     ) -> Result<Next, Unavailable> {
-        if next == Next::Unit && self.may_delay_pins(found.index) {
-            self.announce_if_long(session, found, args);
-        }
-        while next == Next::Unit && !self.begin_unit() {
+        loop {
+            self.exec.unit.wanted.clear();
+            let next = match found.handler {
+                Handler::Engine(_) if session.queue.is_some() => Next::Unlatched,
+                Handler::Engine(_) => self.latch_for_keys(session, found, args)?,
+                Handler::Node(command) => self.latch_for_node(session, command, args)?,
+            };
+            if next == Next::Unit && self.may_delay_pins(found.index) {
+                self.announce_if_long(session, found, args);
+            }
+            if next != Next::Unit || self.begin_unit() {
+                return Ok(next);
+            }
+            // Waiters may come and functions may change while the latches are given up, so what the unit needs is decided again.
             self.acquire_in_order()?;
         }
-        Ok(next)
     }
 
     #[inline]
@@ -156,11 +178,17 @@ impl Shard {
         {
             self.scripts.learn_ahead(command, args);
         }
+        let version = self.scripts.version();
         if !self.want_planned(reach, command, args) {
             if command.flags.contains(Flags::RUNS_SCRIPT) && !self.stores.try_permit() {
                 self.note_contended_script();
             }
-            return self.acquire_all().map(|()| Next::Unit);
+            let why = if command.kind().is_script() {
+                Exclusive::Script
+            } else {
+                Exclusive::Command
+            };
+            return self.acquire_all_for(why).map(|()| Next::Unit);
         }
         let may_wait = command.flags.contains(Flags::BLOCKING);
         if let Reach::One(id) = reach
@@ -181,15 +209,38 @@ impl Shard {
             // An ordered waiter is registered under the permit.
             self.acquire_in_order()?;
         } else {
-            self.acquire(may_write(command) || may_wait)?;
+            self.acquire(may_wait)?;
         }
-        if self.stores.ordered_slots().any()
-            && may_write(command)
-            && self.may_serve_ordered(session, command, args)
-        {
-            self.acquire_all()?;
+        if self.stores.ordered_slots().any() {
+            self.acquire_for_waiters(|shard| shard.needs_of_waiters(session, command, args))?;
+        }
+        // A function may have been replaced by one that is not confined, before the latches were taken.
+        if command.kind() == Kind::Function && version != self.scripts.version() {
+            self.acquire_all_for(Exclusive::Script)?;
         }
         Ok(Next::Unit)
+    }
+
+    fn acquire_all_for(&mut self, why: Exclusive) -> Result<(), Unavailable> {
+        self.acquire_all()?;
+        self.metrics.stats().routing.count_exclusive(why);
+        Ok(())
+    }
+
+    /// Takes what it `needs` to serve the clients that the unit may unblock. The wanted stores are latched.
+    fn acquire_for_waiters(
+        &mut self,
+        needs: impl Fn(&mut Self) -> Needs,
+    ) -> Result<(), Unavailable> {
+        loop {
+            match needs(self) {
+                Needs::Store => return Ok(()),
+                // This gives the latches up for a moment, so other waiters may come.
+                Needs::Permit if !self.stores.try_permit() => self.acquire_in_order()?,
+                Needs::Permit if !self.stores.ordered_slots().has_wrong_type() => return Ok(()),
+                Needs::Permit | Needs::AllStores => return self.acquire_all_for(Exclusive::Waiter),
+            }
+        }
     }
 
     /// As [`Shard::may_be_slow_on`], for the planned command.
@@ -219,20 +270,25 @@ impl Shard {
         is_known
     }
 
-    /// Whether the planned write may unblock a client that only an exclusive unit can serve.
-    #[inline]
-    fn may_serve_ordered(&mut self, session: &Session, command: &Command, args: Args<'_>) -> bool {
+    /// What it takes to serve the clients that the planned command may unblock.
+    fn needs_of_waiters(&self, session: &Session, command: &Command, args: Args<'_>) -> Needs {
         // A confined script may `COPY` a key into another database.
         let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
             || command.flags.contains(Flags::RUNS_SCRIPT);
-        self.exec.plan.keys().iter().any(|&(position, id)| {
+        let needs = |&(position, id): &(usize, ShardId)| {
             let key = KeyRef::new(session.selection.database, args.at(position));
-            if reaches_databases {
-                return self.stores.ordered_slots().contains(slot_of(key.key));
+            if reaches_databases && self.stores.ordered_slots().has_key(key.key) {
+                return Needs::AllStores;
             }
-            let waiters = &self.stores.get(id).waiters;
-            waiters.has_ordered() && waiters.is_awaited(key)
-        })
+            self.stores.latched(id).waiters.needs(key)
+        };
+        let written = self
+            .exec
+            .plan
+            .keys()
+            .iter()
+            .take_while(|_| may_write(command));
+        written.map(needs).max().unwrap_or(Needs::Store)
     }
 
     fn latch_for_node(
@@ -255,20 +311,44 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
+            // A listener's reply has a place among the messages of other publishers, so it excludes them.
+            (Kind::Publish | Kind::ShardPublish, None)
+                if !session.is_listening() && self.shards() > 1 =>
+            {
+                self.share_permit()?
+            }
             // Keyspace events of parts that are queued must not reach a later subscription.
-            (Kind::Subscribe, None) if notifies(&self.env) => self.acquire_all()?,
+            (Kind::Subscribe, None) if notifies(&self.env) => {
+                self.acquire_all_for(Exclusive::Command)?
+            }
+            (Kind::Subscribe | Kind::Unsubscribe, None) => self.close_tickets()?,
+            _ if session.is_listening()
+                && self.clients.has_open_tickets()
+                && matches!(command.name, "hello" | "quit" | "reset" | "tracking") =>
+            {
+                self.close_tickets()?
+            }
             (Kind::Exclusive, None)
                 if command.name == "psync"
                     && self.durability.awaits_redis_version(&self.env, session) =>
             {
                 return Err(Unavailable::Stalled);
             }
-            (Kind::Exclusive, None) => self.acquire_all()?,
+            (Kind::Exclusive, None) => self.acquire_all_for(Exclusive::Command)?,
             // The permit orders them with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
         }
         Ok(Next::Unit)
+    }
+
+    /// Takes the permit, and has all earlier mail posted. A command that changes what a session hears needs that.
+    fn close_tickets(&mut self) -> Result<(), Unavailable> {
+        self.acquire_permit()?;
+        if self.clients.has_open_tickets() {
+            self.acquire_all_for(Exclusive::Command)?;
+        }
+        Ok(())
     }
 
     fn latch_for_exec(&mut self, session: &Session) -> Result<(), Unavailable> {
@@ -277,7 +357,7 @@ impl Shard {
             .iter()
             .map(|key| self.env.map().owner_of_key(&key.key));
         self.exec.unit.wanted.extend(watched);
-        let mut is_known = true;
+        let (mut is_known, version) = (true, self.scripts.version());
         for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
             is_known &= match self.commands.found(queued.index).handler {
                 Handler::Engine(command) => {
@@ -288,11 +368,28 @@ impl Shard {
             };
         }
         if is_known {
-            self.acquire(true)?;
-            if !(0..self.stores.held().len()).any(|at| self.held_store(at).waiters.has_ordered()) {
+            self.acquire(false)?;
+            if self.stores.ordered_slots().any() {
+                self.acquire_for_waiters(|shard| shard.needs_of_queue(session))?;
+            }
+            if version == self.scripts.version() {
                 return Ok(());
             }
         }
-        self.acquire_all()
+        self.acquire_all_for(Exclusive::Transaction)
+    }
+
+    /// As [`Shard::needs_of_waiters`], for a transaction of commands on keys.
+    fn needs_of_queue(&mut self, session: &Session) -> Needs {
+        let mut needs = Needs::Store;
+        for queued in session.queue.iter().flat_map(|queue| queue.iter()) {
+            let (command, args) = (
+                self.commands.found(queued.index).on_keys(),
+                queued.request.args(),
+            );
+            self.plan(command, args);
+            needs = needs.max(self.needs_of_waiters(session, command, args));
+        }
+        needs
     }
 }

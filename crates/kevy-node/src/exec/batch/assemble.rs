@@ -2,7 +2,9 @@
 
 use super::part::{Part, Replies, fetch};
 use super::{Batch, Pipeline, Reply, Request};
+use crate::clients::WrittenAt;
 use crate::clients::{Session, State};
+use crate::metrics::Route;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::executor::number;
@@ -84,6 +86,9 @@ impl Shard {
             session.dependencies.merge_commits(&replies.dependencies);
         }
         session.written_scopes.add(pipeline.scopes);
+        if pipeline.has_written && self.may_forward(&session) {
+            session.forwarded.note_write(WrittenAt::Here);
+        }
         let last = batch.requests[pipeline.requests.end - 1];
         session.client.last_command = self.commands.all()[usize::from(last.index)].full_name;
         session.client.last_request = self.env.now().monotonic;
@@ -126,11 +131,26 @@ impl Shard {
             }
         }
         self.metrics.stats().transactions += pipeline.wide_units;
+        let route = if batch.recall.is_some() {
+            Route::Script
+        } else {
+            Route::Batched
+        };
+        self.metrics
+            .stats()
+            .routing
+            .count(route, pipeline.requests.len() as u64);
     }
 
     #[cold]
     fn log_slow_requests(&self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
         let mut slow = BTreeMap::<_, Duration>::new();
+        // No part runs `MULTI`, which a threshold of zero logs too.
+        for request in &batch.requests[pipeline.requests.clone()] {
+            if matches!(request.reply, Reply::Multi(_)) {
+                slow.insert(request.start as usize, Duration::ZERO);
+            }
+        }
         for (start, took) in batch.replies(pipeline).flat_map(|of| &of.slow) {
             *slow.entry(*start as usize).or_default() += *took;
         }

@@ -8,8 +8,10 @@ use crate::clients::{Session, State};
 use crate::exec::admit::prepare::Handoff;
 use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::{Decoded, Window};
+use crate::exec::route::forward::may_write;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
+use bytes::BytesMut;
 use kevy_proto::command::{Join, Keys};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
@@ -164,10 +166,21 @@ impl Shard {
         batch
             .parts
             .resize_with(self.shards().into(), || Some(Box::default()));
+        let fence = session
+            .tracking
+            .is_some()
+            .then(|| session.replies.begin_fence());
+        let reply_number = session.replies.begin();
+        if fence.is_some() {
+            // Invalidations that come after the fence is lifted follow this empty reply, and so the pipeline's.
+            session.replies.push(BytesMut::new());
+        }
         Collector {
             pipeline: Pipeline {
                 connection: session.id,
-                reply_number: session.replies.begin(),
+                reply_number,
+                fence,
+                has_written: false,
                 input: batch.buffer.len()..batch.buffer.len(),
                 requests: batch.requests.len()..batch.requests.len(),
                 first_source: batch.sources.len(),
@@ -184,6 +197,7 @@ impl Shard {
                 version: session.client.version,
                 selection: session.selection,
                 no_touch: session.client.no_touch,
+                tracks: session.tracks_reads(),
                 longest_reply_bytes: self.longest_reply(session),
             },
             map: self.env.map(),
@@ -214,6 +228,7 @@ impl Shard {
             request.command().keys.positions(args, positions);
         }
         if let Some(router) = router {
+            collector.pipeline.has_written |= may_write(request.command());
             for scope in positions
                 .iter()
                 .filter_map(|at| router.table().lookup(args.at(*at)))
@@ -225,7 +240,7 @@ impl Shard {
             collector
                 .batch
                 .script_version
-                .get_or_insert(self.scripts.known_version());
+                .get_or_insert(self.exec.batches.script_version);
             let part = collector.part(request.store.expect("it was located"));
             // The analysis is skipped where it cannot matter.
             if self.durability.has_log() && !(part.may_take_long || part.needs_pin) {
@@ -274,6 +289,12 @@ impl Collector<'_> {
                     .expect("only whole transactions are selected");
                 let commands = self.batch.requests.len() - multi - 1;
                 self.batch.requests[multi].reply = Reply::Multi(commands as u16);
+                let range = self.batch.requests[multi].start..self.start_of(request);
+                for at in 0..self.unit_stores.len() {
+                    self.part(self.unit_stores[at])
+                        .transactions
+                        .push(range.clone());
+                }
                 Reply::Exec
             }
             Class::Other => unreachable!("it was not selected"),

@@ -16,6 +16,7 @@ use crate::exec::parse::command_table::Class;
 use crate::exec::parse::lookahead::Window;
 use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::exec::request::{PERMIT_EXTENSION, TIME_SLICE};
+use crate::metrics::Exclusive;
 use crate::shard::Shard;
 use kevy_engine::Command;
 use kevy_engine::executor::is_whole;
@@ -50,6 +51,8 @@ impl Shard {
             || is_redirectable
             || self.stores.has_permit()
             || !self.may_batch(session)
+            || session.tracking.is_some()
+            || self.may_forward(session)
         {
             return None;
         }
@@ -122,6 +125,10 @@ impl Shard {
             if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
                 break;
             }
+            self.metrics
+                .stats()
+                .routing
+                .count_exclusive(Exclusive::Script);
             self.act_for(caller, limit);
             self.run_step((RUNNER, false), *step, (args, caller.version), replies);
             replies.is_abandoned = self.exec.is_stopped;

@@ -3,7 +3,7 @@
 use super::Pipelines;
 use super::part::{Caller, Chore, Part, Replies, Share, Step, fetch};
 use crate::base::Mutation;
-use crate::clients::Asker;
+use crate::clients::{Asker, notifies};
 use crate::exec::parse::command_table::Class;
 use crate::exec::reply::reply_limit::ReplyLimit;
 use crate::exec::run::keys::Call;
@@ -16,6 +16,8 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion, Span};
 use smallvec::SmallVec;
 use std::mem::take;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 /// How far a part has run.
 #[derive(Default)]
@@ -71,16 +73,35 @@ impl Shard {
             let Some(mut part) = next else {
                 break;
             };
-            if let Some(chore) = part.chore.take() {
-                match chore {
-                    Chore::Cut => self.stores.cut_for_redis(&mut self.env, id),
-                    Chore::Replay(replay) => self.run_replay(id, &replay),
+            let ticket = part
+                .stamp
+                .ticket
+                .as_ref()
+                .map(|ticket| (Arc::clone(ticket), self.clients.put_mail_aside()));
+            let chore = part.chore.take();
+            match &chore {
+                Some(Chore::Cut) => self.stores.cut_for_redis(&mut self.env, id),
+                Some(Chore::Replay(replay)) => {
+                    part.replies.dependencies = self.run_replay(id, replay)
                 }
-                continue;
+                None => {
+                    unix = unix.max(part.stamp.unix);
+                    self.run_part(&mut part);
+                }
             }
-            unix = unix.max(part.stamp.unix);
-            self.run_part(&mut part);
-            self.return_queued_part(part);
+            let dependencies = &part.replies.dependencies;
+            match ticket {
+                Some((ticket, aside)) => self.clients.end_part(
+                    (&mut self.env, &self.stores),
+                    &ticket,
+                    aside,
+                    dependencies,
+                ),
+                None => self.post_mail(dependencies),
+            }
+            if chore.is_none() {
+                self.return_queued_part(part);
+            }
         }
         self.env.set_unix(unix);
         self.stores.widen_to(&held);
@@ -143,9 +164,20 @@ impl Shard {
         replies.attachments = take(&mut self.exec.attachments);
         // An abandoned part keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
         if !replies.is_abandoned {
+            self.serve_after(part, part.steps.len());
             replies.dependencies = self.end_part(id, part.pinned());
+            self.unpin_part(part);
         }
         part.replies = replies;
+    }
+
+    /// A part has committed, or never will. The last one of its batch lets the epoch go.
+    fn unpin_part(&mut self, part: &Part) {
+        if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
+            && pin.missing.fetch_sub(1, SeqCst) == 1
+        {
+            self.stores.unpin(pin.epoch);
+        }
     }
 
     /// Runs the steps of one session.
@@ -157,7 +189,9 @@ impl Shard {
         replies: &mut Replies,
     ) {
         let (id, input) = (part.store, &part.stamp.input[..]);
-        let mut may_evict = part.writes && self.env.settings().server.maxmemory > 0;
+        // The invalidation of an evicted key could not pass the replies of a caller that tracks it.
+        let mut may_evict =
+            part.writes && !caller.tracks && self.env.settings().server.maxmemory > 0;
         let mut limit = ReplyLimit {
             bytes: caller
                 .longest_reply_bytes
@@ -172,6 +206,8 @@ impl Shard {
         // If nobody watches the keys, the effects of many steps are recorded at once.
         let store = self.stores.get(id);
         let defers_effects = !(store.is_observed() || store.keyspace.has_stagings());
+        let is_observed = part.stamp.ticket.is_some()
+            && (caller.tracks || store.is_observed() || notifies(&self.env));
         for (number, step) in steps.clone().zip(&part.steps[steps]) {
             if replies.is_abandoned {
                 break;
@@ -179,7 +215,8 @@ impl Shard {
             let is_short = step.begins_unit && may_evict && self.exceeds_maxmemory_with(id);
             if is_short || (step.begins_unit && self.clients.has_ready_keys()) {
                 limit = take(&mut self.exec.reply_limit);
-                self.serve_waiters();
+                self.serve_after(part, number);
+                self.clients.advance_position(step.start);
                 may_evict &= !is_short || self.make_room_in(id);
                 self.act_for(caller, limit);
                 self.want_effects(id);
@@ -188,10 +225,18 @@ impl Shard {
                 self.record_any_effects(id);
                 self.unpack_steps(part, at);
             }
-            let args = Args::new(input, &at.spans[at.span..][..step.arguments.into()]);
-            at.span += args.len();
-
-            self.run_step((id, defers_effects), *step, (args, caller.version), replies);
+            let spans = &at.spans[at.span..][..step.arguments.into()];
+            at.span += spans.len();
+            if is_observed {
+                self.run_observed_step((part, caller), (*step, spans), replies);
+            } else {
+                self.run_step(
+                    (id, defers_effects),
+                    *step,
+                    (Args::new(input, spans), caller.version),
+                    replies,
+                );
+            }
         }
 
         self.record_any_effects(id);
@@ -264,8 +309,15 @@ impl Shard {
             });
         } else {
             if class == Class::Script {
+                // The length of a batch does not tell what its scripts allocate. A transaction is admitted as a whole.
+                self.exec.unit.is_out_of_memory = step.share == Share::All
+                    && self.exec.unit.is_admitted
+                    && self.has_run_out_of_memory(id);
                 self.run_script(command, args, version, &mut replies.bytes);
                 replies.is_abandoned = self.stores.latched(id).is_abandoned;
+                if self.exec.unit.is_admitted && self.may_run_out_of_memory() {
+                    self.stores.report(id);
+                }
             } else {
                 let out = &mut replies.bytes;
                 let ran = if defers_effects {
@@ -279,6 +331,11 @@ impl Shard {
             }
             replies.end();
         }
+        self.end_step(step, replies);
+    }
+
+    #[inline]
+    pub(super) fn end_step(&mut self, step: Step, replies: &mut Replies) {
         if step.share == Share::Further {
             self.metrics.note_further_share();
         } else {
@@ -313,8 +370,9 @@ impl Shard {
                 for step in &part.steps {
                     self.refuse_step(*step, error, &mut part.replies);
                 }
-                if let Some(epoch) = part.pinned() {
-                    self.stores.unpin(epoch);
+                self.unpin_part(&part);
+                if let Some(ticket) = &part.stamp.ticket {
+                    self.clients.count_part(&mut self.env, &self.stores, ticket);
                 }
                 self.return_queued_part(part);
             }

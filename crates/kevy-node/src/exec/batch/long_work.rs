@@ -29,7 +29,7 @@ impl Shard {
         args: Args<'_>,
     ) {
         // Otherwise pipelines of such requests would keep each other out of batches for good.
-        if !session.is_handed_back && self.may_take_long(found, args) {
+        if session.handed_back.is_none() && self.may_take_long(found, args) {
             self.stores.hold_for_long();
         }
     }

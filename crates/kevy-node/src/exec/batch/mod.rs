@@ -4,7 +4,7 @@
 //!   *batch*, which has one `part` for each store;
 //! * `submit` admits the batch, and adds its parts to the stores' `queues` in one step, which is its place in the order;
 //! * `long_work` keeps batches that pin an epoch from queueing behind slow commands;
-//! * `execute` runs the parts of a latched store;
+//! * `execute` runs the parts of a latched store, and `observed` gives their mail its positions;
 //! * `assemble` puts the replies back in the order of the requests;
 //! * `delegate` leaves scripts that need all stores to one shard, and `cut` marks a place of the order for replicas.
 //!
@@ -16,6 +16,7 @@ mod cut;
 mod delegate;
 mod execute;
 mod long_work;
+mod observed;
 mod part;
 mod queues;
 mod replay;
@@ -28,6 +29,7 @@ mod sync {
 }
 
 use crate::base::Slot;
+use crate::metrics::Route;
 use crate::shard::Shard;
 use crate::store::ScopeSet;
 use bytes::{Bytes, BytesMut};
@@ -51,6 +53,9 @@ const FULL_COST: usize = 128;
 const MANY_CONNECTIONS: usize = 64;
 /// The same if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
+/// Above so many active shards a pipeline alone gives parts that cost more than they save. They pay from this cost on.
+const FEW_SHARDS: u16 = 4;
+const PAYING_COST: usize = 4;
 /// How many empty batches a shard keeps for their buffers.
 const SPARE_BATCHES: usize = 16;
 
@@ -77,10 +82,16 @@ pub(super) struct Batches {
     expects_more: bool,
     /// They are so many that single requests join it too.
     is_gathering: bool,
+    /// With many active shards: how long a pipeline must be for such pipelines of all those connections to fill the parts.
+    filling_requests: Option<usize>,
     /// The shards have fewer cores than there are of them, so no work gains by going to another.
     shares_cores: bool,
     /// Until then pipelines of unconfined scripts go to shard 0.
     delegates_until: Instant,
+    /// Why the requests of the window at work run directly.
+    pub(super) route: Route,
+    /// The version of the scripts before the last requests were selected.
+    script_version: u64,
     /// Buffers, kept for their memory.
     positions: Vec<usize>,
     spans: Vec<Span>,
@@ -106,7 +117,7 @@ struct Batch {
     extra_cost: usize,
     /// It has a request that is refused at `maxmemory`.
     grows: bool,
-    /// The version of the script cache that had its first script.
+    /// The version of the scripts before its first one was selected.
     script_version: Option<u64>,
     /// If it is delegated: once this is set, no further script of it begins.
     recall: Option<Arc<AtomicBool>>,
@@ -118,6 +129,10 @@ struct Pipeline {
     connection: ConnectionId,
     /// The place of all its replies among those of the session.
     reply_number: u64,
+    /// If the session tracks keys: the fence before those replies.
+    fence: Option<u64>,
+    /// With scopes: it has a write.
+    has_written: bool,
     input: Range<usize>,
     requests: Range<usize>,
     first_source: usize,
@@ -185,13 +200,21 @@ impl Batches {
         Some(batch)
     }
 
-    /// An empty place among the submitted batches.
+    /// The first place among the submitted batches that is empty, or behind the last.
+    fn next_place(&self) -> usize {
+        self.submitted
+            .iter()
+            .position(Option::is_none)
+            .unwrap_or(self.submitted.len())
+    }
+
+    /// The same place, which exists afterwards.
     fn free_place(&mut self) -> usize {
-        let free = self.submitted.iter().position(Option::is_none);
-        free.unwrap_or_else(|| {
+        let place = self.next_place();
+        if place == self.submitted.len() {
             self.submitted.push(None);
-            self.submitted.len() - 1
-        })
+        }
+        place
     }
 
     fn recycle(&mut self, mut batch: Batch) {
@@ -236,6 +259,11 @@ impl Shard {
     pub(crate) fn expect_reads(&mut self, connections: usize) {
         self.exec.batches.expects_more = connections > 1;
         let active = self.env.spread().active_shards;
+        let is_wide = active > FEW_SHARDS
+            && !self.exec.batches.shares_cores
+            && self.env.settings().accepting_shards() >= active;
+        self.exec.batches.filling_requests =
+            is_wide.then(|| (PAYING_COST * usize::from(active)).div_ceil(connections.max(1)));
         self.exec.batches.is_gathering = connections > 1 && active > 1 && {
             let all_accept = self.env.settings().accepting_shards() >= active;
             let many = if all_accept {
@@ -250,6 +278,12 @@ impl Shard {
     /// Whether single requests of many connections are being collected.
     pub(in crate::exec) fn is_gathering(&self) -> bool {
         self.exec.batches.is_gathering
+    }
+
+    /// Whether so many shards are active that one which holds many latches at once would hold up others all the time.
+    #[inline]
+    pub(in crate::exec) fn has_many_active(&self) -> bool {
+        self.exec.batches.filling_requests.is_some()
     }
 
     /// Whether parts of this shard's batches have not come back.
@@ -280,11 +314,13 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        // Writes gain by sharing a frame. Reads would only wait.
+        // Writes gain by sharing a frame. Reads would only wait, unless the parts are small.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering
-                    || (batches.expects_more && open.parts().any(|part| part.needs_pin)))
+                    || (batches.expects_more
+                        && (batches.filling_requests.is_some()
+                            || open.parts().any(|part| part.needs_pin))))
         };
         let is_due = batches
             .open

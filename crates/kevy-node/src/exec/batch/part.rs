@@ -2,15 +2,16 @@
 
 use super::replay::Replay;
 use super::select::LONGEST_REQUEST_BYTES;
-use crate::clients::Selection;
+use crate::clients::{Selection, Ticket};
 use crate::store::Dependencies;
 use bytes::{Bytes, BytesMut};
+use std::ops::Range;
 
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Attachment, RespVersion, Span};
 use kevy_proto::time::UnixMillis;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 /// The largest reply buffer that is kept for reuse.
@@ -28,6 +29,8 @@ pub(crate) struct Part {
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
     pub(super) callers: Vec<Caller>,
+    /// For each transaction with steps here: where its `MULTI` and its `EXEC` begin in the input.
+    pub(super) transactions: Vec<Range<u32>>,
     /// How many replies there are beyond one for each step.
     pub(super) extra_replies: usize,
     /// The same for [`Part::cost`].
@@ -62,11 +65,21 @@ pub(super) struct Stamp {
     pub(super) input: Bytes,
     pub(super) unix: UnixMillis,
     /// The epoch that is pinned for the parts that need one.
-    pub(super) epoch: Option<u64>,
+    pub(super) pin: Option<Arc<Pin>>,
+    /// Set if somebody observes the order of the mail.
+    pub(super) ticket: Option<Arc<Ticket>>,
     /// As [`Dependencies::view`].
     pub(super) view: Option<u64>,
     /// As in its batch.
     pub(super) recall: Option<Arc<AtomicBool>>,
+}
+
+/// One pin for all parts of a batch, so that they write to no counter of the whole process.
+#[derive(Debug)]
+pub(super) struct Pin {
+    pub(super) epoch: u64,
+    /// How many of the parts have not committed.
+    pub(super) missing: AtomicUsize,
 }
 
 /// A request, with only those of its keys that are in the part's store.
@@ -142,6 +155,8 @@ pub(super) struct Caller {
     pub(super) version: RespVersion,
     pub(super) selection: Selection,
     pub(super) no_touch: bool,
+    /// The keys that it reads are remembered.
+    pub(super) tracks: bool,
     pub(super) longest_reply_bytes: usize,
 }
 
@@ -176,7 +191,11 @@ impl Part {
     /// The epoch that is pinned until it has committed.
     #[inline]
     pub(super) fn pinned(&self) -> Option<u64> {
-        self.stamp.epoch.filter(|_| self.needs_pin)
+        self.stamp
+            .pin
+            .as_ref()
+            .filter(|_| self.needs_pin)
+            .map(|pin| pin.epoch)
     }
 
     /// Whether it counts as long work of its store from when it is queued. Behind a pin, further pins do no more harm.
@@ -209,6 +228,7 @@ impl Part {
         self.arguments.clear();
         self.steps.clear();
         self.callers.clear();
+        self.transactions.clear();
         (self.extra_replies, self.extra_cost) = (0, 0);
         (self.is_slow, self.may_take_long) = (false, false);
         (self.writes, self.has_shares, self.needs_pin) = (false, false, false);
@@ -246,5 +266,11 @@ impl super::Queues {
     #[inline]
     pub(in crate::exec) fn first_pinned(&self, store: ShardId) -> Option<u64> {
         (self.len(store) > 0).then(|| self.find(store, |part| part.pinned()))?
+    }
+
+    /// The number of the first ticket among the queued parts of a latched store.
+    pub(in crate::exec) fn first_ticket(&self, store: ShardId) -> Option<u64> {
+        (self.len(store) > 0)
+            .then(|| self.find(store, |part| Some(part.stamp.ticket.as_ref()?.number)))?
     }
 }

@@ -60,6 +60,7 @@ impl<T> Queues<T> {
     ///
     /// `parts` is called once every queue counts its part. Whoever has missed the batch has therefore looked earlier, and has
     /// an earlier time than the one that `parts` reads.
+    /// If it returns no parts, the batch is withdrawn.
     pub(super) fn push_all<I: Iterator<Item = T>>(
         &self,
         stores: &[ShardId],
@@ -71,8 +72,12 @@ impl<T> Queues<T> {
             locked.push(self.lock(*store));
             self.0[store.index()].len.fetch_add(1, SeqCst);
         }
-        for (queue, part) in locked.iter_mut().zip(parts()) {
-            queue.push_back(part);
+        let mut parts = parts();
+        for (queue, store) in locked.iter_mut().zip(stores) {
+            match parts.next() {
+                Some(part) => queue.push_back(part),
+                None => _ = self.0[store.index()].len.fetch_sub(1, SeqCst),
+            }
         }
     }
 

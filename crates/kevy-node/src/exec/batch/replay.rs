@@ -144,7 +144,7 @@ impl Shard {
         self.take_permit();
         let shares = self.push_sorted(sorter);
         self.stores.release();
-        self.start_replays(&shares);
+        self.start_replays(&shares, false);
         for (id, _) in shares {
             if self.shared.queues.len(id) > QUEUED_REPLAYS {
                 self.latch_alone(id);
@@ -161,24 +161,35 @@ impl Shard {
             .filter(|(_, count)| *count > 0)
             .collect();
         let stores: SmallVec<[_; 8]> = shares.iter().map(|(id, _)| *id).collect();
-        let part = |id: &ShardId| {
+        let is_stream = matches!(sorter.target, Target::Stream(_)) && !stores.is_empty();
+        let mut part = |id: &ShardId, ticket| {
             let (target, effects) = (
                 sorter.target,
                 std::mem::take(&mut sorter.by_store[id.index()]),
             );
-            Part::for_chore(*id, Chore::Replay(Box::new(Replay { target, effects })))
+            let mut part =
+                Part::for_chore(*id, Chore::Replay(Box::new(Replay { target, effects })));
+            part.stamp.ticket = ticket;
+            part
         };
-        self.shared
-            .queues
-            .push_all(&stores, || stores.iter().map(part));
+        self.shared.queues.push_all(&stores, || {
+            let is_observed = is_stream && self.clients.observes_order(&self.env);
+            let ticket = is_observed.then(|| {
+                self.clients
+                    .take_ticket(&self.stores, stores.len(), std::iter::empty())
+            });
+            stores.iter().map(move |id| part(id, ticket.clone()))
+        });
         shares
     }
 
     /// Applies the small shares here, and wakes the owners of the others. This shard's own share waits until they have been told.
-    fn start_replays(&mut self, shares: &[(ShardId, u64)]) {
+    /// While a replica `keeps_up`, an inactive owner sleeps on: readers would wait for it, and for keys in its core's cache.
+    fn start_replays(&mut self, shares: &[(ShardId, u64)], keeps_up: bool) {
         for &(id, count) in shares.iter().filter(|(id, _)| *id != ShardId(0)) {
             let is_small = count < OWNER_COST as u64 && !self.env.forces_batch();
-            if !(is_small && self.try_run_parts(id)) {
+            let helps = is_small || (keeps_up && !self.env.is_active(id));
+            if !(helps && self.try_run_parts(id)) {
                 self.env.wake(id);
             }
         }
@@ -191,8 +202,7 @@ impl Shard {
         entries: &[Incoming],
     ) -> bool {
         let map = self.env.map();
-        // Parts run side by side, which the observers of single keys would see.
-        let mut needs_all = map.shards() == 1 || self.is_order_observed();
+        let mut needs_all = map.shards() == 1;
         for entry in entries {
             if needs_all {
                 break;
@@ -231,7 +241,11 @@ impl Shard {
             }
             let shares = self.push_sorted(&mut sorter);
             self.stores.release();
-            return self.start_replays(&shares);
+            let keeps_up = self
+                .replication
+                .as_ref()
+                .is_some_and(|of| !of.is_behind_budget());
+            return self.start_replays(&shares, keeps_up);
         }
         self.begin_unit();
         self.exec.unit.forget_client();
@@ -297,10 +311,12 @@ impl Shard {
     }
 
     /// Runs a part. Its store is latched.
-    pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) {
+    pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) -> Dependencies {
+        // As within an entry, the events of one store follow those of the store before it.
+        self.clients.advance_position(id.0.into());
         self.exec.asker = Asker::default();
         self.apply_effects(id, replay.target, &replay.effects.requests());
-        self.end_part(id, None);
+        self.end_part(id, None)
     }
 
     /// Applies effects to a latched store, and tells its observers.

@@ -2,10 +2,13 @@
 
 use super::collect::Kind;
 use crate::base::Door;
+use crate::clients::ReplyMode;
 use crate::clients::Session;
+use crate::exec::BATCH_KEYS;
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::{Class, Found};
 use crate::exec::parse::lookahead::{Decoded, Window};
+use crate::metrics::Route;
 use crate::scripting::Confinement;
 use crate::shard::Shard;
 use kevy_engine::Command;
@@ -23,16 +26,40 @@ impl Shard {
     /// Whether the session's requests may go into a batch.
     #[inline]
     pub(in crate::exec) fn may_batch(&self, session: &Session) -> bool {
-        session.may_batch
-            && self.shards() > 1
-            && self.is_usual(session)
-            && !self.is_order_observed()
+        self.shards() > 1 && self.obstacle(session).is_none()
     }
 
-    /// Whether somebody is told of commands as they run, and so would see that parts run side by side.
-    pub(super) fn is_order_observed(&self) -> bool {
-        self.clients.observes_order(&self.env)
-            || self.env.settings().monitoring.slowlog_log_slower_than == 0
+    /// Why none of the session's requests may go into a batch now.
+    fn obstacle(&self, session: &Session) -> Option<Route> {
+        let forwarded = &session.forwarded;
+        let is_special = session.queue.is_some()
+            || session.is_sentinel
+            || session.has_own_mail
+            || session.subscribed.any()
+            || session.client.reply_mode != ReplyMode::On
+            || !(session.replies.is_direct() || session.replies.has_fences())
+            || session
+                .tracking
+                .as_ref()
+                .is_some_and(|tracking| tracking.caching)
+            || self.redirects_reads(session)
+            || forwarded.pending.is_some()
+            || forwarded.watch.is_some()
+            || (forwarded.is_link && self.may_forward(session));
+        if self.clients.has_monitors() || session.is_monitor {
+            // A monitor would see that parts run side by side.
+            Some(Route::Monitor)
+        } else if is_special {
+            Some(Route::Session)
+        } else if !session.may_batch
+            || self.clients.has_pause()
+            || self.exec.is_attending
+            || self.env.config().process.scripts.is_busy()
+        {
+            Some(session.handed_back.unwrap_or(Route::Refused))
+        } else {
+            None
+        }
     }
 
     /// Puts the requests at the front of a new window into a batch, if that pays. Returns where they end in `input`.
@@ -58,7 +85,14 @@ impl Shard {
         // Simulated pipelines are too short to reach a compute-only shard otherwise.
         let is_forced = self.env.forces_batch()
             || (self.env.is_simulated() && self.begins_with_compute_only(window));
-        if window.len() < FEWEST_REQUESTS && !is_forced && !self.is_gathering() {
+        let filling = self.exec.batches.filling_requests;
+        let shortest = match filling {
+            // The length of a pipeline is not known beyond its first window.
+            Some(requests) => requests.min(BATCH_KEYS),
+            None if self.is_gathering() => 1,
+            None => FEWEST_REQUESTS,
+        };
+        if window.len() < shortest && !is_forced {
             return 0;
         }
         // With one active shard no part runs on another core, and only writes gain by a batch: each store commits them together.
@@ -72,12 +106,16 @@ impl Shard {
             _ if is_forced => 1,
             // Giving the latches up would cost more than a few requests gain.
             all if self.stores.has_permit() => all.max(FEWEST_REQUESTS),
-            all if self.is_gathering() => all.min(FEWEST_REQUESTS),
+            all if self.is_gathering() || filling.is_some() => all.min(FEWEST_REQUESTS),
             _ => FEWEST_REQUESTS,
         };
         let own = self.env.id();
         let is_own_port = session.peer.door == Door::Shard(own) && !is_forced;
-        if window.len() < fewest || is_own_port || !self.may_batch(session) {
+        if window.len() < fewest || is_own_port {
+            return 0;
+        }
+        if let Some(obstacle) = self.obstacle(session) {
+            self.exec.batches.route = obstacle;
             return 0;
         }
         let count = self.select_requests(session, window, input);
@@ -100,49 +138,71 @@ impl Shard {
         window: &mut Window,
         input: &[u8],
     ) -> usize {
-        let allowed = self.allowed();
-        let checks_keys = matches!(session.peer.door, Door::Shard(_))
-            || self.env.has_scopes()
-            || self.stores.ordered_slots().any();
+        self.exec.batches.script_version = self.scripts.version();
+        let checks_keys = matches!(session.peer.door, Door::Shard(_)) || self.env.has_scopes();
+        // The invalidations of a session's own writes lie between its replies.
+        let (allowed, tracks) = (self.allowed(), session.tracking.is_some());
+        let takes_any_read = allowed.includes(false) && !checks_keys;
+        let takes_any_write = takes_any_read
+            && allowed == Allowed::Writes
+            && !tracks
+            && !self.stores.ordered_slots().any();
         // Under `maxmemory` a batch is admitted by its length.
         let is_limited = self.env.settings().server.maxmemory > 0;
-        let is_small = |request: &Decoded| {
-            request.end - request.start <= LONGEST_REQUEST_BYTES
-                && !(is_limited && request.traits.may_amplify)
+        let is_long = |request: &Decoded| request.end - request.start > LONGEST_REQUEST_BYTES;
+        let takes_any_key = |request: &Decoded| {
+            if request.traits.may_write {
+                takes_any_write
+            } else {
+                takes_any_read
+            }
         };
         let is_plain = |request: &Decoded| {
             request.traits.class == Class::OneKey
-                && is_small(request)
-                && allowed == Allowed::Writes
-                && !checks_keys
+                && takes_any_key(request)
+                && !(is_long(request) || (is_limited && request.traits.may_amplify))
         };
         let plain = (0..window.len())
             .take_while(|at| is_plain(window.get(*at)))
             .count();
         let (mut count, mut is_in_multi) = (plain, false);
         for at in plain..window.len() {
-            let request = *window.get(at);
-            let is_selected = match request.traits.class {
-                _ if is_plain(&request) => true,
-                _ if !is_small(&request) => false,
-                Class::Multi => {
-                    !std::mem::replace(&mut is_in_multi, true)
-                        && session.watched.is_empty()
-                        && !session.has_failed_watch
+            let (request, args) = (*window.get(at), window.args(at, input));
+            let writes = request.traits.may_write;
+            let obstacle = match request.traits.class {
+                _ if is_plain(&request) => None,
+                _ if is_long(&request) => Some(Route::Cheaper),
+                _ if is_limited && request.traits.may_amplify => Some(Route::Memory),
+                Class::Multi if !session.watched.is_empty() || session.has_failed_watch => {
+                    Some(Route::Session)
+                }
+                Class::Multi if !is_in_multi => {
+                    is_in_multi = true;
+                    None
                 }
                 // An empty transaction would have no part to wait for.
-                Class::Exec => std::mem::take(&mut is_in_multi) && at > count + 1,
-                Class::Other => false,
-                Class::OneKey | Class::Together | Class::Script | Class::Split(_) => {
-                    let (command, args) = (request.command(), window.args(at, input));
-                    allowed.includes(request.traits.may_write)
-                        && is_whole(command.keys, args)
-                        && (!checks_keys
-                            || self.admits_keys(session, command, args, request.traits.may_write))
-                        && self.locate_request(window, at, input)
+                Class::Exec if is_in_multi && at > count + 1 => {
+                    is_in_multi = false;
+                    None
                 }
+                Class::Multi | Class::Exec | Class::Other => Some(Route::Command),
+                _ if writes && tracks => Some(Route::Session),
+                _ if !allowed.includes(writes) || !is_whole(request.command().keys, args) => {
+                    Some(Route::Refused)
+                }
+                _ if !(takes_any_key(&request)
+                    || self.admits_keys(session, request.command(), args, writes)) =>
+                {
+                    Some(Route::Key)
+                }
+                Class::OneKey | Class::Split(_) => None,
+                Class::Together => {
+                    (!self.locate_request(window, at, input)).then_some(Route::Command)
+                }
+                Class::Script => self.obstacle_of_script(window, (at, is_in_multi), input),
             };
-            if !is_selected {
+            if let Some(obstacle) = obstacle {
+                self.exec.batches.route = obstacle;
                 break;
             } else if !is_in_multi {
                 count = at + 1;
@@ -151,7 +211,24 @@ impl Shard {
         count
     }
 
-    /// Whether no key is redirected, refused by its scope, or awaited by a client that a part cannot serve.
+    fn obstacle_of_script(
+        &mut self,
+        window: &mut Window,
+        (at, is_in_multi): (usize, bool),
+        input: &[u8],
+    ) -> Option<Route> {
+        let analysis = self
+            .scripts
+            .analysis(window.get(at).command(), window.args(at, input));
+        if analysis.confinement != Confinement::Keys || !self.locate_request(window, at, input) {
+            return Some(Route::Script);
+        }
+        // Parts could not refuse what follows a large allocation in the order of the pipeline, nor refuse a transaction at all.
+        ((analysis.may_amplify || is_in_multi) && self.may_run_out_of_memory())
+            .then_some(Route::Memory)
+    }
+
+    /// Whether no key is redirected, forwarded, refused by its scope, or awaited by a client that a part cannot serve.
     fn admits_keys(
         &mut self,
         session: &Session,
@@ -163,11 +240,13 @@ impl Shard {
         command
             .keys
             .positions(args, &mut self.exec.batches.positions);
+        let forwarding = self.scopes.as_ref().filter(|_| self.may_forward(session));
         self.exec.batches.positions.iter().all(|at| {
             let (key, slot) = (args.at(*at), slot_of(args.at(*at)));
             let owner = self.env.map().owner(slot);
             !matches!(session.peer.door, Door::Shard(door) if door != owner)
                 && self.scope_admits(key, writes)
+                && forwarding.is_none_or(|scoping| scoping.foreign_writer(&[key]).is_none())
                 && !(writes && self.stores.ordered_slots().contains(slot))
         })
     }
@@ -176,16 +255,6 @@ impl Shard {
     fn locate_request(&mut self, window: &mut Window, at: usize, input: &[u8]) -> bool {
         let (request, args) = (window.get(at), window.args(at, input));
         let command = request.command();
-        if matches!(request.traits.class, Class::OneKey | Class::Split(_)) {
-            return true;
-        }
-        // A script can allocate any amount, and parts could not refuse what follows it in the order of the pipeline.
-        if request.traits.class == Class::Script
-            && (self.may_run_out_of_memory()
-                || self.scripts.analysis(command, args).confinement != Confinement::Keys)
-        {
-            return false;
-        }
         let (positions, map) = (&mut self.exec.batches.positions, self.env.map());
         positions.clear();
         command.keys.positions(args, positions);

@@ -1,14 +1,19 @@
 //! Gives the open batch its place in the order, or gives its requests back to their sessions.
 
 use super::Batch;
+use super::part::Pin;
 use super::part::{Part, Stamp};
 use crate::base::Mutation;
+use crate::base::Sharing;
 use crate::clients::State;
+use crate::metrics::Route;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::slot::slot_of;
 use smallvec::SmallVec;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 /// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
 pub(super) const QUEUED_PARTS: usize = 1024;
@@ -18,6 +23,8 @@ pub(super) const OWNER_COST: usize = 48;
 const COMPUTE_ONLY_COST: usize = 8;
 /// How much memory a byte of requests is taken to need.
 const GROWTH_PER_BYTE: u64 = 16;
+/// Scripts that could exhaust the memory run in batches only while this part of `maxmemory` is free.
+const SCRIPT_ROOM_PART: u64 = 16;
 
 impl Shard {
     /// Submits the open batch, if there is one. Leaves no latch held.
@@ -29,12 +36,15 @@ impl Shard {
     }
 
     fn submit_open_batch(&mut self) {
-        let batch = self.exec.batches.close().expect("there is one");
+        let mut batch = self.exec.batches.close().expect("there is one");
         if self.exec.is_attending {
             return self.hand_back(batch);
         }
         self.stores.release();
-        if self.acquire_permit().is_err() || !self.admits_batch(&batch) {
+        if batch.grows && !self.has_room_for_batch(&batch) {
+            return self.hand_back_for(batch, Route::Memory);
+        }
+        if self.share_permit().is_err() || !self.admits_batch(&batch) {
             self.stores.release();
             return self.hand_back(batch);
         }
@@ -42,22 +52,32 @@ impl Shard {
             .parts()
             .map(|part| (part.store, part.cost(), part.is_slow))
             .collect();
-        self.enqueue(batch);
+        let is_queued = self.enqueue(&mut batch);
         self.stores.release();
+        if !is_queued {
+            return self.hand_back(batch);
+        }
+        batch.missing = batch.stores.len();
+        let place = self.exec.batches.free_place();
+        self.exec.batches.submitted[place] = Some(batch);
+        self.metrics.stats().batches += 1;
         self.start_parts(&costs);
     }
 
-    /// Whether all of its requests may run. The permit is held, so no other shard can change that.
+    fn has_room_for_batch(&self, batch: &Batch) -> bool {
+        let mut bytes = GROWTH_PER_BYTE * batch.input.len() as u64;
+        if batch.script_version.is_some() && self.may_run_out_of_memory() {
+            bytes += self.env.settings().server.maxmemory / SCRIPT_ROOM_PART;
+        }
+        self.has_room_for(bytes) || self.may_evict_in_parts()
+    }
+
+    /// Whether all of its requests may run. The permit is shared, so no other shard can change that.
     fn admits_batch(&mut self, batch: &Batch) -> bool {
         self.stores.refresh_admission();
         let writers = batch.parts().filter(|part| part.writes).count();
-        let has_room = || {
-            self.has_room_for(GROWTH_PER_BYTE * batch.input.len() as u64)
-                || self.may_evict_in_parts()
-        };
         self.allowed().includes(writers > 0)
             && self.admits_batches()
-            && (!batch.grows || has_room())
             && batch
                 .script_version
                 .is_none_or(|version| version == self.scripts.version())
@@ -70,7 +90,7 @@ impl Shard {
     pub(super) fn admits_batches(&self) -> bool {
         !(self.is_closed()
             || self.clients.has_pause()
-            || self.is_order_observed()
+            || self.clients.has_monitors()
             || self.env.config().process.scripts.is_busy())
     }
 
@@ -78,39 +98,62 @@ impl Shard {
         let slots = self.stores.ordered_slots();
         let is_awaited = |key| slots.contains(slot_of(key));
         self.shared.queues.len(part.store) < QUEUED_PARTS
-            // Its pinned epoch would make all writes wait for the long work.
-            && !(part.needs_pin && self.durability.has_log() && self.stores.has_long_work(part.store))
             && !(part.writes && slots.any() && part.keys(input).any(is_awaited))
     }
 
-    fn enqueue(&mut self, mut batch: Batch) {
-        let pins = batch.parts().filter(|part| part.needs_pin).count() as u64;
-        let is_pinned = pins > 0 && self.durability.has_log() && !self.breaks_order();
-        let long = batch.parts().filter(|part| part.is_long_work());
-        long.for_each(|part| self.stores.begin_long_work(part.store));
-        let view = self.leased_view();
-        let place = self.exec.batches.free_place();
-        let parts = &mut batch.parts;
-        self.shared.queues.push_all(&batch.stores, || {
-            let stamp = Stamp {
-                sender: self.env.id(),
-                batch: place,
-                input: batch.input.clone(),
-                unix: self.stores.time(),
-                epoch: is_pinned.then(|| self.stores.lanes().pin(pins)),
-                view,
-
-                recall: None,
+    /// Queues the parts of a batch. False if its pinned epoch would make all writes wait for long work.
+    fn enqueue(&mut self, batch: &mut Batch) -> bool {
+        let pins = batch.parts().filter(|part| part.needs_pin).count()
+            * usize::from(self.durability.has_log());
+        let (view, place) = (self.leased_view(), self.exec.batches.next_place());
+        let Batch {
+            parts,
+            stores,
+            pipelines,
+            input,
+            ..
+        } = batch;
+        let (mut is_admitted, shard, stores) = (false, &*self, &*stores);
+        self.shared.queues.push_all(stores, || {
+            // Long work that is announced after this look finds the batch counted, and runs it first.
+            let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
+            is_admitted = pins == 0
+                || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));
+            let fences = pipelines
+                .iter()
+                .filter_map(|of| Some((of.input.start as u32, of.connection, of.fence?)));
+            let pin = || Pin {
+                epoch: shard.stores.pin(),
+                missing: AtomicUsize::new(pins),
             };
-            batch.stores.iter().map(move |store| {
+            let stamp = is_admitted.then(|| Stamp {
+                sender: shard.env.id(),
+                batch: place,
+                input: input.clone(),
+                unix: shard.stores.time(),
+                pin: (pins > 0 && !shard.breaks_order()).then(|| Arc::new(pin())),
+                ticket: shard.clients.observes_order(&shard.env).then(|| {
+                    shard
+                        .clients
+                        .take_ticket(&shard.stores, stores.len(), fences)
+                }),
+                view,
+                recall: None,
+            });
+            stores.iter().map_while(move |store| {
+                let stamp = stamp.clone()?;
                 let mut part = parts[store.index()].take().expect("it is not empty");
-                part.stamp = stamp.clone();
-                part
+                if part.is_long_work() {
+                    shard.stores.begin_long_work(*store);
+                }
+                if *store != stamp.sender {
+                    shard.stores.count(Sharing::QueuedParts);
+                }
+                part.stamp = stamp;
+                Some(part)
             })
         });
-        batch.missing = batch.stores.len();
-        self.exec.batches.submitted[place] = Some(batch);
-        self.metrics.stats().batches += 1;
+        is_admitted
     }
 
     /// Such a mutant is to be caught by what clients see, not by the log's assertion.
@@ -146,6 +189,10 @@ impl Shard {
     /// Its sessions run their requests one by one, which gives each its own refusal or wait.
     #[cold]
     pub(super) fn hand_back(&mut self, batch: Batch) {
+        self.hand_back_for(batch, Route::Refused);
+    }
+
+    fn hand_back_for(&mut self, batch: Batch, why: Route) {
         for pipeline in &batch.pipelines {
             let Some(session) = self.clients.session_of(pipeline.connection) else {
                 continue;
@@ -153,9 +200,12 @@ impl Shard {
             session
                 .replies
                 .complete(pipeline.reply_number, BytesMut::new());
+            if let Some(fence) = pipeline.fence {
+                session.replies.lift_fence(fence);
+            }
             if session.put_back(&batch.input[pipeline.input.clone()]) {
                 (session.state, session.may_batch) = (State::Open, false);
-                session.is_handed_back = true;
+                session.handed_back = Some(why);
             }
             self.exec.batches.released.push_back(session.slot);
         }

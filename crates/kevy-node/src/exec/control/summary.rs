@@ -1,5 +1,6 @@
 //! What one shard tells about itself, for `INFO`.
 
+use crate::base::Sharing;
 use crate::clients::Topic;
 use crate::durability::SaveReport;
 use crate::election::ElectionState;
@@ -142,6 +143,15 @@ impl Shard {
         let mut summary = self.counters();
         summary.set_topics(|topic| self.clients.subscriptions().names(topic).cloned().collect());
         summary
+    }
+
+    /// Moves what the stores and the log have counted into the statistics.
+    pub(crate) fn gather_sharing(&mut self) {
+        let totals = &mut self.metrics.stats().routing.sharing;
+        totals[Sharing::LogLocks as usize] += self.durability.take_lock_count();
+        for (total, count) in totals.iter_mut().zip(self.stores.take_counts()) {
+            *total += count;
+        }
     }
 
     /// Publishes the counters for `INFO` in scripts on other shards. Once a turn, before its replies leave.

@@ -53,7 +53,9 @@ impl Shard {
         }
         if session.is_input_closed {
             // As in Redis, a client that has closed its side does not wait for keys or replicas.
-            let is_done = session.state == State::Open && !self.is_released(slot);
+            let is_done = session.state == State::Open
+                && !self.is_released(slot)
+                && !session.replies.has_fences();
             if is_done || self.clients.abandon_waiting(&mut session) {
                 session.drain();
             }

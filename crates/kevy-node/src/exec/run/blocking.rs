@@ -6,9 +6,12 @@
 use super::keys::Call;
 use crate::clients::{Asker, Mail, Selection, Session};
 use crate::shard::Shard;
+use crate::store::Needs;
 use crate::store::{BlockedRequest, Dependencies, KeyRef};
 use bytes::BytesMut;
+use kevy_engine::Awaited;
 use kevy_engine::{Command, Wait};
+use kevy_proto::command::Keys;
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
@@ -49,6 +52,13 @@ impl Shard {
         call: Call<'_>,
         wait: Wait,
     ) -> Arc<BlockedRequest> {
+        let needs = match (self.stores.held().len(), wait.awaited) {
+            _ if self.waits_in_order(session, call.command) => Needs::AllStores,
+            (0 | 1, _) => Needs::Store,
+            (_, Awaited::List | Awaited::SortedSet) => Needs::Permit,
+            (_, Awaited::Stream | Awaited::Group) => Needs::AllStores,
+        };
+        debug_assert!(needs == Needs::Store || self.stores.has_permit());
         let waiter = Arc::new(BlockedRequest {
             connection: session.id,
             home: self.env.id(),
@@ -61,7 +71,7 @@ impl Shard {
             no_touch: session.client.no_touch,
             awaited: wait.awaited,
             stores: self.stores.held().to_vec(),
-            is_ordered: self.stores.held().len() > 1 || self.waits_in_order(session, call.command),
+            needs,
             is_waiting: Mutex::new(true),
         });
         let (args, mut positions) = (waiter.request.args(), Vec::new());
@@ -79,8 +89,8 @@ impl Shard {
         waiter
     }
 
-    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds all stores if the
-    /// client is an ordered one; after expiry and eviction such a client is left to [`Shard::serve_postponed`].
+    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds what the
+    /// client [`Needs`]; after expiry and eviction an ordered client is left to [`Shard::serve_postponed`].
     #[inline]
     pub(in crate::exec) fn serve_waiters(&mut self) {
         if self.clients.has_ready_keys() {
@@ -126,31 +136,68 @@ impl Shard {
 
     /// False if a waiter needs a store that is out of reach.
     fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
-        let mut place = 0;
+        let (store, now) = (self.stores.get(id), self.env.now());
+        store.keyspace.select(key.database);
+        let mut suited = store.waiters.suited(key, store.keyspace.held(key.key), now);
         loop {
             let store = self.stores.get(id);
             store.keyspace.select(key.database);
-            let Some((next, waiter)) =
-                store
-                    .waiters
-                    .next(key, store.keyspace.held(key.key), (place, self.env.now()))
-            else {
+            let entry = store.keyspace.held(key.key);
+            let Some(waiter) = store.waiters.next(&mut suited, key, entry, now) else {
+                if entry.is_some() && store.waiters.has_wide_pops(key) {
+                    self.stores.ordered_slots().note_wrong_type();
+                }
                 return true;
             };
-            if waiter.is_ordered && !self.stores.is_exclusive() {
+            if waiter.needs > self.serving_reach() {
                 return false;
             }
-            self.serve(&waiter);
-            place = next;
+            self.serve(id, &waiter);
         }
     }
 
-    fn serve(&mut self, waiter: &BlockedRequest) {
-        waiter.stores.iter().for_each(|id| _ = self.stores.get(*id));
+    fn serving_reach(&self) -> Needs {
+        if self.stores.is_exclusive() {
+            Needs::AllStores
+        } else if self.stores.has_permit() {
+            Needs::Permit
+        } else {
+            Needs::Store
+        }
+    }
+
+    /// A waiter's request without the keys that are out of reach, if it has any.
+    fn narrow_request(&self, waiter: &BlockedRequest) -> Option<RequestBuffer> {
+        if waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
+            return None;
+        }
+        let (args, mut positions) = (waiter.request.args(), Vec::new());
+        waiter.command.keys.positions(args, &mut positions);
+        let all = positions.len();
+        positions.retain(|at| {
+            !self
+                .stores
+                .reaches(self.env.map().owner_of_key(args.at(*at)))
+        });
+        let count = (all - positions.len()).to_string();
+        let kept = (0..args.len()).filter(|at| positions.binary_search(at).is_err());
+        let mut words: Vec<_> = kept.map(|at| args.at(at)).collect();
+        if let Keys::Counted { count_at, .. } = waiter.command.keys {
+            words[count_at as usize] = count.as_bytes();
+        }
+        Some(RequestBuffer::from_slices(words))
+    }
+
+    fn serve(&mut self, id: ShardId, waiter: &BlockedRequest) {
         let mut is_waiting = waiter.is_waiting.lock();
         if !*is_waiting {
-            return;
+            return self.stores.get(id).waiters.remove(waiter.connection);
         }
+        if self.stores.is_exclusive() {
+            waiter.stores.iter().for_each(|id| _ = self.stores.get(*id));
+        }
+        let narrowed = self.narrow_request(waiter);
+        let reached = narrowed.as_ref().unwrap_or(&waiter.request).args();
         let (args, began) = (waiter.request.args(), self.env.clock());
         let mut reply = BytesMut::new();
         self.exec.asker = Asker {
@@ -170,19 +217,28 @@ impl Shard {
             self.metrics.stats().count_error(&error);
             Encoder::new(&mut reply, waiter.version).error(&error);
         } else if self
-            .run_command(waiter.command, args, waiter.version, &mut reply)
+            .run_command(waiter.command, reached, waiter.version, &mut reply)
             .is_some()
         {
             return;
         }
         *is_waiting = false;
         for id in &waiter.stores {
-            self.stores.get(*id).waiters.remove(waiter.connection);
+            if self.stores.reaches(*id) {
+                self.stores.get(*id).waiters.remove(waiter.connection);
+            } else {
+                self.stores
+                    .ordered_slots()
+                    .note_served(*id, waiter.connection);
+            }
         }
         let home = waiter.home;
         self.metrics.stats().offers += u64::from(home != self.env.id());
         let took = self.env.clock().saturating_since(began);
-        self.clients
-            .insert_mail(place, home, Mail::Served(waiter.connection, reply, took));
+        self.clients.insert_mail(
+            place,
+            home,
+            Mail::Served(waiter.connection, reply, Some(took)),
+        );
     }
 }

@@ -28,12 +28,12 @@ impl Shard {
         false
     }
 
-    /// Latches the wanted stores. To write to several takes the permit, which orders the unit with batches.
+    /// Latches the wanted stores. A client that may wait for keys of several is registered under the permit.
     #[inline]
-    pub(in crate::exec) fn acquire(&mut self, writes: bool) -> Result<(), Unavailable> {
+    pub(in crate::exec) fn acquire(&mut self, may_wait: bool) -> Result<(), Unavailable> {
         let wanted = &self.exec.unit.wanted;
         let is_wide = wanted.iter().any(|id| *id != wanted[0]);
-        if self.try_acquire() && (!(is_wide && writes) || self.stores.try_permit()) {
+        if self.try_acquire() && (!(is_wide && may_wait) || self.stores.try_permit()) {
             return Ok(());
         }
         if let (false, Some(&id)) = (is_wide, self.exec.unit.wanted.first()) {
@@ -72,6 +72,16 @@ impl Shard {
             return Ok(());
         }
         self.wait_unless_busy(|stores| Ok(stores.wait_for_permit()))
+    }
+
+    /// Shares the permit in place of whatever is held.
+    pub(in crate::exec) fn share_permit(&mut self) -> Result<(), Unavailable> {
+        self.stores.release();
+        if !self.stores.try_share_permit() {
+            self.acquire_permit()?;
+            self.stores.downgrade_permit();
+        }
+        Ok(())
     }
 
     /// This shard's store comes first: the other owners run their queues meanwhile.
@@ -199,6 +209,14 @@ impl Shard {
             return true;
         }
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
+        if held.len() > 1 && !self.stores.has_permit() {
+            // If all queues are found empty afterwards, that moment is the unit's place, and no batch has to be kept out.
+            held.iter().for_each(|id| self.run_parts(*id));
+            self.env.set_unix(self.stores.time());
+            if !self.shared.queues.has_parts(&held) {
+                return true;
+            }
+        }
         let Some(cut) = self.shared.queues.cut(&held, || self.stores.try_permit()) else {
             return false;
         };

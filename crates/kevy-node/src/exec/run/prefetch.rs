@@ -1,5 +1,6 @@
 //! Prefetches the keys of a pipeline, of several connections or of one command, so that their cache misses overlap and latches are held for less long.
 
+use crate::base::Door;
 use crate::base::Slot;
 use crate::clients::Session;
 use crate::exec::parse::command_table::Class;
@@ -210,7 +211,10 @@ impl Shard {
         window: &Window,
         input: &[u8],
     ) {
-        if !self.exec.prefetcher.is_worthwhile || self.exec.is_attending {
+        if !self.exec.prefetcher.is_worthwhile
+            || self.exec.is_attending
+            || (self.has_many_active() && !matches!(session.peer.door, Door::Shard(_)))
+        {
             return;
         }
         let (map, prefetcher) = (self.env.map(), &mut self.exec.prefetcher);
@@ -231,7 +235,7 @@ impl Shard {
     /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
     pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
         // The keys of other stores are then prefetched by whoever runs their parts.
-        let only = self.is_gathering().then(|| self.env.id());
+        let only = (self.is_gathering() || self.has_many_active()).then(|| self.env.id());
         if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() {
             return;
         }

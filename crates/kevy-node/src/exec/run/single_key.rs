@@ -48,7 +48,10 @@ impl Shard {
 
     #[inline]
     fn takes_any_key(&self, id: ShardId, allowed: Allowed) -> bool {
-        allowed == Allowed::Writes && id == self.env.id() && self.scopes.is_none()
+        allowed == Allowed::Writes
+            && id == self.env.id()
+            && self.scopes.is_none()
+            && !self.stores.ordered_slots().any()
     }
 
     /// Whether a request to the latched store is not refused, better left to the owner, or to be announced as long work.
@@ -63,13 +66,14 @@ impl Shard {
         let (request, key) = (window.get(at), window.args(at, input).at(1));
         allowed.includes(request.traits.may_write)
             && self.scope_admits(key, request.traits.may_write)
+            && !(request.traits.may_write && self.stores.ordered_slots().has_key(key))
             && !self.may_be_slow_on(id, request.found, key)
             && !(self.may_delay_pins(request.found.index) && self.is_large(id, key))
     }
 
     /// Whether nothing queues, forwards, holds back or watches the session's commands. No command with one key changes that.
     #[inline]
-    pub(in crate::exec) fn is_usual(&self, session: &Session) -> bool {
+    fn is_usual(&self, session: &Session) -> bool {
         let is_plain_session = session.queue.is_none()
             && !self.redirects_reads(session)
             && session.replies_at_once()
@@ -89,7 +93,7 @@ impl Shard {
         {
             return None;
         }
-        if !self.begin_unit() || self.is_closed() || self.stores.get(id).waiters.has_ordered() {
+        if !self.begin_unit() || self.is_closed() {
             self.stores.release_stores();
             return None;
         }

@@ -114,8 +114,25 @@ impl Shard {
             return;
         }
         let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
-        self.clients
-            .post_all_mail(&mut self.env, &self.stores, &dependencies);
+        self.clients.mail_broadcasts();
+        self.post_mail(&dependencies);
+    }
+
+    /// Posts the mail of the unit at work, ahead of that of the batches which are queued behind it.
+    #[inline]
+    pub(in crate::exec) fn post_mail(&mut self, dependencies: &Dependencies) {
+        if self.clients.has_outgoing_mail() {
+            let (stores, queues) = (&self.stores, &self.shared.queues);
+            let first_queued = || {
+                stores
+                    .held()
+                    .iter()
+                    .filter_map(|id| queues.first_ticket(*id))
+                    .min()
+            };
+            self.clients
+                .post_before(&mut self.env, stores, dependencies, first_queued);
+        }
     }
 
     /// Stages and announces the effects collected, which concern the store `id`.
@@ -190,7 +207,7 @@ impl Shard {
             self.commit_staged();
             output.merge(&self.exec.unit.dependencies);
         }
-        self.clients.post_mail(&mut self.env, &self.stores, output);
+        self.post_mail(output);
         if !self.exec.unit.dependencies.is_empty() {
             self.exec.unit.dependencies = Dependencies::default();
         }
@@ -198,7 +215,7 @@ impl Shard {
         self.stores.release_stores();
     }
 
-    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch. Its batch may have `pinned` an epoch for it.
+    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch and its mail. Its batch may have `pinned` an epoch for it.
     pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
         self.serve_waiters();
         match pinned {
@@ -206,15 +223,11 @@ impl Shard {
                 let has_written = std::mem::take(&mut self.exec.unit.has_written);
                 self.note_changed_scopes(has_written);
                 self.commit_held(epoch);
-                self.stores.unpin(epoch);
             }
             None => self.commit_staged(),
         }
         debug_assert_eq!(self.stores.held(), [id]);
-        let dependencies = std::mem::take(&mut self.exec.unit.dependencies);
-        self.clients
-            .post_mail(&mut self.env, &self.stores, &dependencies);
-        dependencies
+        std::mem::take(&mut self.exec.unit.dependencies)
     }
 
     #[inline]
@@ -251,7 +264,7 @@ impl Shard {
             let view = self.leased_view();
             return self.exec.unit.dependencies.add(epoch, view);
         }
-        let open = self.stores.lanes().pin(1);
+        let open = self.stores.pin();
         let pinned = self
             .stores
             .held()

@@ -150,7 +150,7 @@ impl Shard {
         version: RespVersion,
         out: &mut BytesMut,
     ) -> Result<(), ErrorReply> {
-        let mut functions = self.scripts.lock_functions();
+        let mut functions = self.scripts.lock_functions(args.at(1));
         let (vm, code) = functions.find(&mut self.scripts, args)?;
         self.run_code(vm, &code, command, args, version, out)
     }

@@ -3,6 +3,7 @@
 use super::{Total, lines, section, zeros};
 use crate::clients::Topic;
 use crate::exec::control::summary::Summary;
+use crate::metrics::Routing;
 use crate::shard::Shard;
 use std::time::Duration;
 
@@ -115,7 +116,16 @@ fn further_stats(shard: &Shard, total: &Total) -> String {
             }),
         ),
     ]);
-    stats_of_replication(total) + &work + &stats_of_load(total) + &zeros(UNUSED_STATS)
+    let routing = Routing::totals(total.summaries().map(|s| &s.stats.routing));
+    let routing: Vec<_> = routing
+        .iter()
+        .map(|(name, count)| (*name, count.to_string()))
+        .collect();
+    lines(&routing)
+        + &stats_of_replication(total)
+        + &work
+        + &stats_of_load(total)
+        + &zeros(UNUSED_STATS)
 }
 
 /// What expiry, eviction, the sockets and the event loops cost.

@@ -1,0 +1,240 @@
+//! One mailbox for each shard, and the shard of each session.
+//!
+//! A sender locks all mailboxes that it posts to before it fills any. So any two shards receive their common mail in one order, and
+//! senders with different receivers share no lock.
+//!
+//! A session that moves to another shard is mail too. A move excludes all senders, so each piece of mail finds its session exactly
+//! once: on the old shard before the move, or on the new one behind the session.
+
+use super::Clients;
+use super::mail::{Address, Letter, Mail};
+use super::read_mostly::ReadMostly;
+use super::session::Session;
+use super::tracking::Invalidation;
+use crate::base::{Env, Mutation};
+use crate::store::{Dependencies, Stores};
+use crossbeam_utils::CachePadded;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use kevy_proto::ids::{ConnectionId, ShardId};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use smallvec::SmallVec;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// With so much mail for one turn of a shard, no shard reads from clients. A turn sends a subscriber no more than its socket takes.
+pub(super) const MAILBOX_BYTES: usize = 1024 * 1024;
+
+/// The mail of all shards. Backpressure bounds it.
+#[derive(Debug)]
+pub(super) struct Mailboxes {
+    routes: ReadMostly<Routes>,
+    /// Each mailbox, and whether it has mail.
+    boxes: Box<[CachePadded<(Mutex<Mailbox>, AtomicBool)>]>,
+}
+
+#[derive(Debug, Default)]
+struct Routes {
+    /// The shards of the sessions that are not on the shard that their ids name.
+    homes: HashMap<ConnectionId, ShardId, FixedState>,
+    /// How often a session has moved.
+    moves: u64,
+    /// Messages between shards that concern all sessions, and are not handled yet.
+    sweeps: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    pub(super) mail: Vec<(Mail, Dependencies)>,
+    /// With what was delivered in the present turn.
+    pub(super) bytes: usize,
+}
+
+/// Mail with the shard that gets it.
+type Routed = SmallVec<[(ShardId, Mail, Dependencies); 2]>;
+
+impl Mailboxes {
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            routes: ReadMostly::new(shards),
+            boxes: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+
+    /// `None` before the shard has joined the process.
+    pub(super) fn lock(&self, shard: ShardId) -> Option<MutexGuard<'_, Mailbox>> {
+        Some(self.boxes.get(shard.index())?.0.lock())
+    }
+
+    #[inline]
+    pub(super) fn has_mail(&self, shard: ShardId) -> bool {
+        self.boxes[shard.index()].1.load(Ordering::SeqCst)
+    }
+
+    /// Takes a shard's mail. Its bytes count until the shard makes room.
+    pub(super) fn take(&self, shard: ShardId) -> Mailbox {
+        let (mailbox, has_mail) = &*self.boxes[shard.index()];
+        let mut mailbox = mailbox.lock();
+        has_mail.store(false, Ordering::SeqCst);
+        Mailbox {
+            mail: std::mem::take(&mut mailbox.mail),
+            bytes: mailbox.bytes,
+        }
+    }
+
+    /// Posts letters in one step. Returns how often a session has moved so far.
+    pub(super) fn post(
+        &self,
+        env: &mut Env,
+        stores: &Stores,
+        letters: impl Iterator<Item = Letter>,
+    ) -> u64 {
+        let (routes, mut routed) = (self.routes.read(env.id()), Routed::new());
+        letters.for_each(|letter| routes.route(env, letter, &mut routed));
+        self.put(env, stores, &mut routed);
+        routes.moves
+    }
+
+    fn put(&self, env: &mut Env, stores: &Stores, routed: &mut Routed) {
+        let mut receivers: SmallVec<[ShardId; 8]> = routed.iter().map(|(to, ..)| *to).collect();
+        receivers.sort_unstable();
+        receivers.dedup();
+        let mut locked = SmallVec::<[_; 8]>::new();
+        for &to in &receivers {
+            let (mailbox, has_mail) = &*self.boxes[to.index()];
+            let mailbox = mailbox.lock();
+            if mailbox.mail.is_empty() {
+                has_mail.store(true, Ordering::SeqCst);
+                if to != env.id() {
+                    env.wake(to);
+                }
+            }
+            locked.push(mailbox);
+        }
+        for (to, mail, dependencies) in routed.drain(..) {
+            let mailbox = &mut locked[receivers.partition_point(|other| *other < to)];
+            let before = mailbox.bytes;
+            mailbox.bytes += mail.len_bytes();
+            stores
+                .backpressure()
+                .note(before, mailbox.bytes, MAILBOX_BYTES);
+            mailbox.mail.push((mail, dependencies));
+        }
+    }
+
+    /// Excludes all senders for a move. `None` if a session that left now could miss mail or a sweep.
+    pub(super) fn open_for_move(&self, env: &Env) -> Option<Move<'_>> {
+        let routes = self.routes.write();
+        let is_clear = self.lock(env.id())?.mail.is_empty()
+            && (routes.sweeps == 0 || env.is_mutant(Mutation::MoveDuringQuestion));
+        is_clear.then_some(Move {
+            mailboxes: self,
+            routes,
+        })
+    }
+}
+
+/// The right to move a session.
+pub(super) struct Move<'a> {
+    mailboxes: &'a Mailboxes,
+    routes: MappedMutexGuard<'a, Routes>,
+}
+
+impl Move<'_> {
+    /// Mails a session to the shard that has it from now on.
+    pub(super) fn put_session(
+        mut self,
+        env: &mut Env,
+        stores: &Stores,
+        to: ShardId,
+        session: Box<Session>,
+    ) {
+        if to == session.id.shard(env.shards()) {
+            self.routes.homes.remove(&session.id);
+        } else {
+            self.routes.homes.insert(session.id, to);
+        }
+        self.routes.moves += 1;
+        let mut routed = Routed::new();
+        routed.push((to, Mail::Session(session), Dependencies::default()));
+        self.mailboxes.put(env, stores, &mut routed);
+    }
+}
+
+impl Routes {
+    fn home(&self, env: &Env, connection: ConnectionId) -> ShardId {
+        let moved = self.homes.get(&connection).copied();
+        moved
+            .filter(|_| !env.is_mutant(Mutation::StaleAddress))
+            .unwrap_or_else(|| connection.shard(env.shards()))
+    }
+
+    fn route(&self, env: &Env, letter: Letter, routed: &mut Routed) {
+        let mut put = |to, mail| routed.push((to, mail, letter.dependencies.clone()));
+        match (letter.to, letter.mail) {
+            (Address::Shard(shard), mail) => put(shard, mail),
+            (Address::Connection(connection), mail) => put(self.home(env, connection), mail),
+            (Address::Subscribers(mut shards), Mail::Publication(publication, except)) => {
+                // A subscriber may have moved to any shard since the directory was read.
+                if letter.moves_seen != self.moves {
+                    shards = env.all_shards().collect();
+                }
+                // Only an exclusive unit excepts a session. No ticket is open then, so its own shard posts its mail.
+                for shard in shards {
+                    let except = except.filter(|_| shard == env.id());
+                    put(shard, Mail::Publication(publication.clone(), except));
+                }
+            }
+            (
+                Address::Readers,
+                Mail::Invalidation(Invalidation::Key {
+                    key,
+                    mut readers,
+                    cause,
+                }),
+            ) => {
+                let home = |reader: &ConnectionId| self.home(env, *reader);
+                readers.sort_by_cached_key(home);
+                for neighbours in readers.chunk_by(|one, other| home(one) == home(other)) {
+                    let invalidation = Invalidation::Key {
+                        key: key.clone(),
+                        readers: neighbours.to_vec(),
+                        cause,
+                    };
+                    put(home(&neighbours[0]), Mail::Invalidation(invalidation));
+                }
+            }
+            (to, mail) => unreachable!("{to:?} is no address for {mail:?}"),
+        }
+    }
+}
+
+impl Clients {
+    /// How often a session of any shard has moved.
+    pub(crate) fn moves(&self) -> u64 {
+        self.shared.mailboxes.routes.read(self.shard).moves
+    }
+
+    /// A message that concerns all sessions of its receiver is sent. No session moves until [`Clients::end_sweep`], so that the
+    /// shards together see each session exactly once.
+    pub(crate) fn begin_sweep(&self) {
+        self.shared.mailboxes.routes.write().sweeps += 1;
+    }
+
+    pub(crate) fn end_sweep(&self) {
+        let sweeps = &mut self.shared.mailboxes.routes.write().sweeps;
+        // A host may hand in a message that no shard has sent.
+        *sweeps = sweeps.saturating_sub(1);
+    }
+
+    /// Forgets where a session was that has ended.
+    pub(super) fn forget_home(&self, env: &Env, connection: ConnectionId) {
+        if connection.shard(env.shards()) != env.id() {
+            self.shared
+                .mailboxes
+                .routes
+                .write()
+                .homes
+                .remove(&connection);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! A value that all shards read often. Reading it writes to no cache line that another reader uses, as a read-write lock would.
+
+use crossbeam_utils::CachePadded;
+use kevy_proto::ids::ShardId;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use std::sync::Arc;
+
+/// Each shard reads through a reference of its own, which a writer takes back first. A shard holds one guard at a time.
+#[derive(Debug)]
+pub(super) struct ReadMostly<T> {
+    original: CachePadded<Mutex<Original<T>>>,
+    references: Box<[Reference<T>]>,
+}
+
+type Reference<T> = CachePadded<Mutex<Option<Arc<T>>>>;
+
+#[derive(Debug, Default)]
+struct Original<T> {
+    value: Arc<T>,
+    /// The shards that have a reference.
+    readers: Vec<ShardId>,
+}
+
+impl<T: Default> ReadMostly<T> {
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            original: CachePadded::default(),
+            references: (0..shards).map(|_| CachePadded::default()).collect(),
+        }
+    }
+
+    pub(super) fn read(&self, shard: ShardId) -> MappedMutexGuard<'_, Arc<T>> {
+        let own = &self.references[shard.index()];
+        match MutexGuard::try_map(own.lock(), Option::as_mut) {
+            Ok(value) => return value,
+            // A writer locks the original first, so this guard must go before that is waited for.
+            Err(empty) => drop(empty),
+        }
+        let mut original = self.original.lock();
+        original.readers.push(shard);
+        MutexGuard::map(own.lock(), |own| own.insert(Arc::clone(&original.value)))
+    }
+
+    /// Reads under the lock that all shards share, for rare questions.
+    pub(super) fn inspect<R>(&self, look: impl FnOnce(&T) -> R) -> R {
+        look(&self.original.lock().value)
+    }
+
+    /// Waits for the readers, and excludes them.
+    pub(super) fn write(&self) -> MappedMutexGuard<'_, T> {
+        MutexGuard::map(self.original.lock(), |original| {
+            for reader in original.readers.drain(..) {
+                *self.references[reader.index()].lock() = None;
+            }
+            Arc::get_mut(&mut original.value).expect("all references were taken back")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readers_see_each_write_and_then_need_no_shared_lock() {
+        let value = ReadMostly::<u32>::new(2);
+        for expected in 1..4 {
+            *value.write() += 1;
+            assert_eq!([0, 1].map(|id| **value.read(ShardId(id))), [expected; 2]);
+            assert_eq!(value.inspect(|_| **value.read(ShardId(1))), expected);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Runs the steps of a part with a ticket, so that each piece of their mail has its position in the batch (decision 0007).
+
+use super::part::{Caller, Part, Replies, Step};
+use crate::clients::notifies;
+use crate::exec::parse::command_table::Class;
+use crate::exec::run::keys::Call;
+use crate::shard::Shard;
+use bytes::BytesMut;
+use kevy_engine::executor::number;
+use kevy_proto::command::{Join, Keys};
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder, Span};
+use smallvec::SmallVec;
+
+impl Shard {
+    #[inline]
+    pub(super) fn run_observed_step(
+        &mut self,
+        (part, caller): (&Part, &Caller),
+        (step, spans): (Step, &[Span]),
+        replies: &mut Replies,
+    ) {
+        let (id, index, input) = (part.store, usize::from(step.index), &part.stamp.input[..]);
+        let (command, args) = (
+            self.commands.found(index).on_keys(),
+            Args::new(input, spans),
+        );
+        self.clients.advance_position(step.start);
+        if let Class::Split(how) = self.commands.class(index)
+            && (command.is_write() || notifies(&self.env))
+        {
+            let call = Call {
+                command,
+                args,
+                version: caller.version,
+                may_attach: self.exec.allows_attachments,
+            };
+            self.metrics.measure(&self.env, index, args.len());
+            self.run_key_by_key(id, (call, how), (input, spans), replies);
+            self.end_step(step, replies);
+        } else {
+            self.run_step((id, false), step, (args, caller.version), replies);
+        }
+        if caller.tracks {
+            self.clients.remember_reads(
+                &self.env,
+                &mut self.stores,
+                command,
+                args,
+                Some(caller.connection),
+            );
+        }
+    }
+
+    /// Runs a share of a command such as `DEL`. The keys of other stores lie between its own, and so does their mail.
+    fn run_key_by_key(
+        &mut self,
+        id: ShardId,
+        (call, how): (Call<'_>, Join),
+        (input, spans): (&[u8], &[Span]),
+        replies: &mut Replies,
+    ) {
+        let Keys::Range { step, .. } = call.command.keys else {
+            unreachable!("its class says so");
+        };
+        let (mut sum, mut reply) = (0, BytesMut::new());
+        for key in spans[1..].chunks(step as usize) {
+            self.clients.advance_position(key[0].start as u32);
+            let own: SmallVec<[Span; 3]> = spans[..1].iter().chain(key).copied().collect();
+            let args = Args::new(input, &own);
+            if how == Join::ByPosition {
+                self.reply_strings(id, args.skip(1).iter(), call, &mut replies.bytes, |end| {
+                    replies.ends.push(end)
+                });
+                continue;
+            }
+            reply.clear();
+            match self.run_and_record(
+                id,
+                Call {
+                    args,
+                    ..call.for_part()
+                },
+                &mut reply,
+            ) {
+                Ok(_) if how == Join::Sum => sum += number(&reply),
+                Ok(_) => {}
+                Err(error) => self.metrics.count_failed(&error),
+            }
+        }
+        if how == Join::Sum {
+            Encoder::new(&mut replies.bytes, call.version).integer(sum);
+            replies.end();
+        } else if how != Join::ByPosition {
+            replies.bytes.extend_from_slice(&reply);
+            replies.end();
+        }
+    }
+
+    /// Serves the clients that the first `steps` of a part have unblocked. Their mail follows that of the whole unit, in all stores.
+    pub(super) fn serve_after(&mut self, part: &Part, steps: usize) {
+        if let Some(last) = part.steps[..steps]
+            .last()
+            .filter(|_| self.clients.has_ready_keys())
+        {
+            let begun = part
+                .transactions
+                .partition_point(|of| of.start < last.start);
+            if let Some(transaction) = part.transactions[..begun].last() {
+                self.clients.advance_position(transaction.end);
+            }
+        }
+        self.serve_waiters();
+    }
+}

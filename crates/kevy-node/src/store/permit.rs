@@ -1,0 +1,97 @@
+//! The permit, which one shard holds alone or many *share*.
+//!
+//! Submitting a batch and publishing a message must only exclude the holder, not each other. A shard shares the permit by locking a
+//! mutex of its own and finding the permit free, so sharers write to no common cache line. The holder waits for the sharers that it
+//! finds. A sharer holds no latch and never waits for one.
+
+use super::Stores;
+use super::latches::{SPINS, WAIT, spin};
+use crate::base::Sharing;
+use crossbeam_utils::CachePadded;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, SeqCst};
+use std::sync::atomic::fence;
+
+type Lock = Arc<Mutex<CachePadded<()>>>;
+
+/// The permit of a process.
+#[derive(Debug)]
+pub(super) struct Permit {
+    whole: Lock,
+    /// By shard.
+    shares: Box<[Lock]>,
+}
+
+impl Permit {
+    pub(super) fn new(shards: u16) -> Self {
+        Self {
+            whole: Lock::default(),
+            shares: (0..shards).map(|_| Lock::default()).collect(),
+        }
+    }
+}
+
+impl Stores {
+    /// Takes the permit unless another shard keeps it.
+    #[inline]
+    pub(crate) fn try_permit(&mut self) -> bool {
+        self.has_permit() || {
+            self.share = None;
+            self.permit = spin(&self.shared.permit.whole);
+            self.await_sharers()
+        }
+    }
+
+    /// Takes the permit, or gives up after a few milliseconds.
+    pub(crate) fn wait_for_permit(&mut self) -> bool {
+        self.assert_may_wait();
+        self.has_permit() || {
+            self.share = None;
+            self.permit = self.shared.permit.whole.try_lock_arc_for(WAIT);
+            self.await_sharers()
+        }
+    }
+
+    /// Returns whether this shard has got the permit.
+    fn await_sharers(&self) -> bool {
+        if self.has_permit() {
+            self.count(Sharing::PermitLocks);
+            // Of this fence and a sharer's, one comes first. So the sharer sees the permit taken, or is seen here.
+            fence(SeqCst);
+            for share in self
+                .shared
+                .permit
+                .shares
+                .iter()
+                .filter(|share| share.is_locked())
+            {
+                drop(share.lock());
+            }
+            fence(Acquire);
+        }
+        self.has_permit()
+    }
+
+    /// Shares the permit until the stores are next released, unless another shard keeps it.
+    pub(crate) fn try_share_permit(&mut self) -> bool {
+        assert!(self.held.is_empty() && self.share.is_none());
+        let permit = &self.shared.permit;
+        for _ in (0..SPINS).take_while(|_| permit.whole.is_locked()) {
+            std::hint::spin_loop();
+        }
+        let share = permit.shares[self.own.index()].lock_arc();
+        fence(SeqCst);
+        self.share = (!permit.whole.is_locked()).then_some(share);
+        fence(Acquire);
+        self.share.is_some()
+    }
+
+    /// Goes from holding the permit to sharing it. Otherwise those who had to wait for it would make the next ones wait.
+    pub(crate) fn downgrade_permit(&mut self) {
+        assert!(self.has_permit());
+        let share = self.shared.permit.shares[self.own.index()].lock_arc();
+        self.release();
+        self.share = Some(share);
+    }
+}

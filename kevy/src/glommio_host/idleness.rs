@@ -1,0 +1,139 @@
+//! Lets one shard find out that another has no unread input, without waking it.
+//!
+//! `epoll_wait` takes events out of the poller before the shard can say that it is awake. So an idle shard only waits for its poller
+//! to become readable, and withdraws its flag before it takes anything. If a poller is empty and the flag is set afterwards, the
+//! shard has therefore read all that had arrived. That costs one more system call for each wake-up, which busy shards do not pay.
+
+use crossbeam_utils::CachePadded;
+use kevy_proto::ids::ShardId;
+use mio::Poll;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+/// A shard counts as idle after so many waits in a row that brought no event.
+const EMPTY_WAITS: u32 = 2;
+
+/// One shard's view of the pollers of all shards. The default knows none, and is never idle.
+#[derive(Debug, Default)]
+pub(crate) struct Idleness {
+    own: usize,
+    /// Each poller, and whether its shard is idle.
+    pollers: Arc<[CachePadded<(OwnedFd, AtomicBool)>]>,
+    empty_waits: u32,
+    /// The present wait is an idle one.
+    is_idle: bool,
+}
+
+impl Idleness {
+    /// One for each poller.
+    ///
+    /// # Errors
+    /// As `dup(2)`.
+    pub(crate) fn for_shards(polls: &[Poll]) -> io::Result<Vec<Self>> {
+        let share = |poll: &Poll| {
+            Ok(CachePadded::new((
+                poll.registry().as_fd().try_clone_to_owned()?,
+                AtomicBool::new(false),
+            )))
+        };
+        let shared = polls.iter().filter(|_| polls.len() > 1).map(share);
+        let pollers: Arc<[_]> = shared.collect::<io::Result<_>>()?;
+        let view = |own| Self {
+            own,
+            pollers: Arc::clone(&pollers),
+            empty_waits: 0,
+            is_idle: false,
+        };
+        Ok((0..polls.len()).map(view).collect())
+    }
+
+    pub(super) fn begin_wait(&mut self, has_work: bool) {
+        self.is_idle = !has_work && self.empty_waits >= EMPTY_WAITS && !self.pollers.is_empty();
+    }
+
+    pub(super) fn end_wait(&mut self, has_events: bool) {
+        self.empty_waits = if has_events {
+            0
+        } else {
+            self.empty_waits.saturating_add(1)
+        };
+        if std::mem::take(&mut self.is_idle) {
+            self.pollers[self.own].1.store(false, SeqCst);
+        }
+    }
+
+    /// To be called before events are taken from the poller. Returns how long to wait for them, or `None` if there are none to take.
+    pub(super) fn await_events(&self, timeout: Duration, has_events: bool) -> Option<Duration> {
+        if !self.is_idle {
+            return Some(timeout);
+        }
+        let (poller, is_idle) = &*self.pollers[self.own];
+        if !has_events {
+            is_idle.store(true, SeqCst);
+            // As `epoll_wait` does, this waits for whole milliseconds.
+            let timeout = Duration::from_millis(timeout.as_micros().div_ceil(1000) as u64);
+            let timeout = Timespec::try_from(timeout).unwrap_or_default();
+            if poll(&mut [PollFd::new(poller, PollFlags::IN)], Some(&timeout)) == Ok(0) {
+                return None;
+            }
+        }
+        is_idle.store(false, SeqCst);
+        Some(Duration::ZERO)
+    }
+
+    /// As [`Mesh::retain_busy`](kevy_node::host::Mesh::retain_busy).
+    pub(super) fn retain_busy(&self, shards: &mut Vec<ShardId>) {
+        let is_idle = |id: ShardId| {
+            self.pollers
+                .get(id.index())
+                .is_some_and(|of| of.1.load(SeqCst))
+        };
+        let idle: Vec<_> = shards.extract_if(.., |id| is_idle(*id)).collect();
+        let poller = |id: &ShardId| PollFd::new(&self.pollers[id.index()].0, PollFlags::IN);
+        let mut pollers: Vec<_> = idle.iter().map(poller).collect();
+        let has_failed =
+            !idle.is_empty() && poll(&mut pollers, Some(&Timespec::default())).is_err();
+        for (id, poller) in idle.into_iter().zip(pollers) {
+            if has_failed || !poller.revents().is_empty() || !is_idle(id) {
+                shards.push(id);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mio::{Events, Token, Waker};
+
+    #[test]
+    fn a_shard_is_busy_from_the_arrival_of_an_event_until_it_waits_again() {
+        let mut polls = [(); 2].map(|()| Poll::new().unwrap());
+        let waker = Waker::new(polls[1].registry(), Token(0)).unwrap();
+        let [asker, mut sleeper] = Idleness::for_shards(&polls).unwrap().try_into().unwrap();
+        let is_busy = || {
+            let mut shards = vec![ShardId(1)];
+            asker.retain_busy(&mut shards);
+            !shards.is_empty()
+        };
+        (0..EMPTY_WAITS).for_each(|_| sleeper.end_wait(false));
+        assert!(is_busy());
+        sleeper.begin_wait(false);
+        assert_eq!(sleeper.await_events(Duration::ZERO, false), None);
+        assert!(!is_busy());
+
+        waker.wake().unwrap();
+        assert!(is_busy());
+        let (timeout, mut events) = (
+            sleeper.await_events(Duration::ZERO, false),
+            Events::with_capacity(1),
+        );
+        polls[1].poll(&mut events, Some(timeout.unwrap())).unwrap();
+        assert!(!events.is_empty() && is_busy());
+    }
+}
