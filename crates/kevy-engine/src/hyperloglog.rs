@@ -14,6 +14,8 @@ mod estimate;
 mod hash;
 mod sparse;
 
+pub(crate) use dense::DenseUnion;
+
 use alloc::vec;
 use alloc::vec::Vec;
 

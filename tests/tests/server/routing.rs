@@ -168,6 +168,11 @@ fn every_listener_of_a_prefix_hears_of_a_batch_and_noloop_only_of_others() {
         assert_eq!(keys, numbered("x#", 10));
     }
     assert_eq!(count(&mut client, "requests_batched"), 10);
+    client.run(&format!("MSET {}", numbered("x# 1", 5000).join(" ")));
+    assert_eq!(
+        listeners.each_mut().map(|of| invalidated(of).len()),
+        [5000; 2]
+    );
 }
 
 #[test]

@@ -196,12 +196,23 @@ fn union(cx: &mut Context<'_>, keys: Args<'_>) -> Result<Union, ErrorReply> {
         registers: vec![0; REGISTERS],
         dense: false,
     };
+    let mut dense = None;
     for key in keys.iter() {
         let Some(bytes) = cx.keyspace.string(key, cx.now, cx.effects)? else {
             continue;
         };
-        union.dense |= encoding(bytes)? == Encoding::Dense;
-        hyperloglog::merge_into(&mut union.registers, bytes).map_err(corrupted)?;
+        match encoding(bytes)? {
+            Encoding::Dense => dense
+                .get_or_insert_with(hyperloglog::DenseUnion::new)
+                .add(bytes),
+            Encoding::Sparse => {
+                hyperloglog::merge_into(&mut union.registers, bytes).map_err(corrupted)?
+            }
+        }
+    }
+    if let Some(dense) = dense {
+        dense.merge_into(&mut union.registers);
+        union.dense = true;
     }
     Ok(union)
 }

@@ -1,6 +1,7 @@
 //! Dense registers: six bits each, the lowest bits of a byte first.
 
-use super::{Observation, REGISTERS};
+use super::{HEAD_BYTES, Observation, REGISTERS};
+use alloc::{vec, vec::Vec};
 
 /// Bits of a register.
 const BITS: usize = 6;
@@ -81,6 +82,78 @@ pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
     }
 }
 
+/// The union of many dense ones, which are not unpacked one by one.
+///
+/// Registers can be compared where they stand, as long as each lies within a byte. Of the four in three bytes, the outer two do. The
+/// inner two do once the bytes are shifted by four bits.
+#[derive(Debug)]
+pub(crate) struct DenseUnion {
+    outer: Vec<u8>,
+    inner: Vec<u8>,
+}
+
+/// A multiple of three, and of the width of any vector.
+const BLOCK: usize = 192;
+
+const fn repeat(masks: [u8; 3]) -> [u8; BLOCK] {
+    let (mut all, mut at) = ([0; BLOCK], 0);
+    while at < BLOCK {
+        all[at] = masks[at % 3];
+        at += 1;
+    }
+    all
+}
+
+impl DenseUnion {
+    pub(crate) fn new() -> Self {
+        Self {
+            outer: vec![0; BYTES],
+            inner: vec![0; BYTES],
+        }
+    }
+
+    /// Adds a dense one, with its head.
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        const OUTER: [u8; BLOCK] = repeat([MAX, 0, MAX << 2]);
+        const INNER: [u8; BLOCK] = repeat([0, MAX << 2, MAX]);
+        // Each byte is joined with the one before. For the first that is a byte of the head, which the mask removes.
+        let [blocks, before] =
+            [HEAD_BYTES, HEAD_BYTES - 1].map(|start| bytes[start..].as_chunks::<BLOCK>().0);
+        for (outer, block) in self.outer.as_chunks_mut::<BLOCK>().0.iter_mut().zip(blocks) {
+            raise_block(outer, |at| block[at] & OUTER[at]);
+        }
+        for (inner, (block, before)) in self
+            .inner
+            .as_chunks_mut::<BLOCK>()
+            .0
+            .iter_mut()
+            .zip(blocks.iter().zip(before))
+        {
+            raise_block(inner, |at| (before[at] >> 4 | block[at] << 4) & INNER[at]);
+        }
+    }
+
+    /// Raises `counts`, which has a byte for each register, to the union.
+    pub(crate) fn merge_into(mut self, counts: &mut [u8]) {
+        self.outer
+            .iter_mut()
+            .zip(&self.inner)
+            .for_each(|(byte, inner)| *byte |= inner >> 4);
+        self.outer
+            .iter_mut()
+            .zip(&self.inner[1..])
+            .for_each(|(byte, next)| *byte |= next << 4);
+        merge_into(counts, &self.outer);
+    }
+}
+
+#[inline]
+fn raise_block(block: &mut [u8; BLOCK], other: impl Fn(usize) -> u8) {
+    for (at, byte) in block.iter_mut().enumerate() {
+        *byte = (*byte).max(other(at));
+    }
+}
+
 /// All registers.
 pub(super) fn iter(registers: &[u8]) -> impl Iterator<Item = u8> {
     let (groups, _) = registers.as_chunks::<3>();
@@ -102,10 +175,16 @@ mod tests {
     fn blocks_are_merged_and_packed_as_single_registers_are() {
         let mut rng = kevy_proto::rng::Rng::from_seed(1);
         let [one, mut expected] = [(); 2].map(|()| [(); BYTES].map(|()| rng.next_u64() as u8));
-        let mut counts = alloc::vec![0; REGISTERS];
+        let mut counts = vec![0; REGISTERS];
         merge_into(&mut counts, &one);
         assert!(counts.iter().copied().eq(iter(&one)));
         merge_into(&mut counts, &expected);
+        let (mut union, mut united) = (DenseUnion::new(), vec![0; REGISTERS]);
+        for registers in [&one, &expected] {
+            union.add(&[&[0xff; HEAD_BYTES][..], registers].concat());
+        }
+        union.merge_into(&mut united);
+        assert_eq!(united, counts);
         for (index, count) in iter(&one).enumerate() {
             raise(&mut expected, Observation { index, count });
         }

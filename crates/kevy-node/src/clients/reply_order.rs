@@ -229,6 +229,17 @@ impl ReplyOrder {
         }
     }
 
+    /// As [`ReplyOrder::push_out_of_band`], for bytes that many clients get. Long ones are not copied.
+    pub(crate) fn share_out_of_band(&mut self, message: &bytes::Bytes) {
+        const SHARED_BYTES: usize = 16 * 1024;
+        if message.len() < SHARED_BYTES || !self.is_direct() {
+            return self.push_out_of_band(message);
+        }
+        let (offset, bytes) = (self.output.tail_mut().len(), message.clone());
+        self.output
+            .attach(std::iter::once(Attachment { offset, bytes }));
+    }
+
     /// Number of requests whose reply is outstanding, or waits behind such.
     pub fn outstanding(&self) -> usize {
         self.waiting.len()

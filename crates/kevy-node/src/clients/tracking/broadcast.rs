@@ -50,7 +50,7 @@ impl Changes {
 pub(crate) struct Broadcast {
     keys: Vec<(Bytes, Option<ConnectionId>)>,
     /// The array of the keys, which is the same in all versions of RESP.
-    encoded: BytesMut,
+    encoded: Bytes,
     /// Under `NOLOOP` these connections need a message of their own.
     causes: BTreeSet<ConnectionId>,
 }
@@ -66,7 +66,7 @@ impl Broadcast {
         }
         Self {
             keys,
-            encoded,
+            encoded: encoded.freeze(),
             causes,
         }
     }
@@ -130,7 +130,7 @@ impl Clients {
         let (slot, mut head) = (session.slot, BytesMut::new());
         if session.state != State::Draining && encode_head(session, &mut head) {
             session.replies.push_out_of_band(&head);
-            session.replies.push_out_of_band(&broadcast.encoded);
+            session.replies.share_out_of_band(&broadcast.encoded);
             self.note_delivery(env, slot);
         }
     }
