@@ -26,6 +26,7 @@ mod large_values;
 pub mod launch;
 pub mod load;
 pub mod loader;
+mod many_cores;
 pub mod measure;
 pub mod memory;
 mod newcomer;

@@ -1,5 +1,6 @@
 //! The command line, and what it means once defaults are in and contradictions are out.
 
+use crate::many_cores::ManyCoresOptions;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -214,6 +215,8 @@ pub(crate) struct CommandLine {
     pub(crate) growth: GrowthOptions,
     #[command(flatten)]
     pub(crate) shard_costs: ShardCostOptions,
+    #[command(flatten)]
+    pub(crate) many_cores: ManyCoresOptions,
     #[command(flatten)]
     pub(crate) scope_move: ScopeMoveOptions,
     #[command(flatten)]

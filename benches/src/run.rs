@@ -1,5 +1,6 @@
 //! A run from options to findings: interleaved rounds, tables, files, gates.
 
+use crate::many_cores::{self, ManyCoresOptions};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -46,6 +47,9 @@ pub(crate) fn dispatch(mut line: CommandLine) -> Result<Vec<String>, Error> {
     }
     if line.shard_costs.is_on {
         return run_shard_costs(&line.options, &line.shard_costs);
+    }
+    if line.many_cores.is_on {
+        return run_many_cores(&line.options, &line.many_cores);
     }
     if line.scope_move.is_on {
         return run_scope_move(&line.options, &line.scope_move);
@@ -377,6 +381,17 @@ fn run_shard_costs(options: &Options, selected: &ShardCostOptions) -> Result<Vec
     println!("{}", shard_costs::table(&rows, selected));
     write_json(options.json.as_deref(), &rows)?;
     Ok(shard_costs::findings(&rows, selected))
+}
+
+fn run_many_cores(options: &Options, selected: &ManyCoresOptions) -> Result<Vec<String>, Error> {
+    prepare(options)?;
+    let kevy = options
+        .kevy_args()?
+        .ok_or_else(|| Error::Usage("--many-cores needs kevy".into()))?;
+    let report = many_cores::measure(&kevy, selected)?;
+    println!("{}", many_cores::table(&report));
+    write_json(options.json.as_deref(), &report)?;
+    Ok(Vec::new())
 }
 
 fn run_newcomer(options: &Options, selected: &NewcomerOptions) -> Result<Vec<String>, Error> {

@@ -26,6 +26,8 @@ pub(super) enum Holder {
     Each,
     /// A connection each, which gets no reply.
     Blocked,
+    /// A connection each, which repeats its last request whenever a probe has served it.
+    Served,
 }
 
 const LOAD: Load = Load {
@@ -119,6 +121,19 @@ pub(super) const LOADS: &[Load] = &[
     Load { name: "tracked prefixes", item: "CLIENT TRACKING ON BCAST PREFIX p#:", probes: &[
         "SET k 1", "INFO", "CLIENT TRACKING ON BCAST PREFIX n;CLIENT TRACKING OFF",
     ], ..CONNECTIONS },
+    Load { name: "prefix listeners", count: 10, item: "CLIENT TRACKING ON BCAST PREFIX p", probes: &[
+        "SET p# 1", "MSET pa# 1 pb# 1 pc# 1 pd# 1;UNLINK pa# pb# pc# pd#",
+    ], ..CONNECTIONS },
+    Load { name: "blocked groups", count: 50, item: "XGROUP CREATE s g# $ MKSTREAM;XREADGROUP GROUP g# c NOACK BLOCK 0 STREAMS s >", holder: Holder::Served, probes: &[
+        "XADD s MAXLEN 100 * f v",
+    ], ..LOAD },
+    Load { name: "dense hyperloglogs", count: 3, item: "PFADD p# a# b# c#;PFDEBUG TODENSE p#", probes: &[
+        "PFCOUNT p0 p1 p2 p3 p4 p5 p6 p7 p8 p9 p10 p11 p12 p13 p14 p15 p16 p17 p18 p19 p20 p21 p22 p23 p24 p25 p26 p27 p28 p29",
+        "PFMERGE n p0 p1 p2 p3 p4 p5 p6 p7 p8 p9 p10 p11 p12 p13 p14 p15 p16 p17 p18 p19 p20 p21 p22 p23 p24 p25 p26 p27 p28 p29",
+    ], ..LOAD },
+    Load { name: "full tracking table", first: "CLIENT TRACKING ON;CONFIG SET tracking-table-max-keys 100000", item: "GET k#", probes: &[
+        "CLIENT TRACKING ON;GET n#", "SET k# 1",
+    ], ..LOAD },
     Load { name: "scripts", count: 1000, item: "SCRIPT LOAD return_#", probes: &[
         "EVAL return_% 0", "EVAL return_-# 0", "SCRIPT LOAD return_%", "SCRIPT EXISTS none", "INFO memory",
     ], ..LOAD },

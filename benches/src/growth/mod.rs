@@ -132,12 +132,17 @@ fn fill(running: &Running, load: &Load, count: usize) -> Result<Option<Vec<Contr
             is_accepted &= call(&mut holder, load.item, items, count)?;
         } else {
             encode_all(load.item, (start, count), &mut out);
+            if load.holder == Holder::Served {
+                // Sent ahead, so that the generator need not answer. The replies stay in the socket.
+                let last = load.item.rsplit(';').next().unwrap_or_default();
+                (0..ROUNDS * ROUND.1).for_each(|_| _ = encode_all(last, (start, count), &mut out));
+            }
             holder.send(&out)?;
         }
         holders.push(holder);
     }
     let began = Instant::now();
-    while load.holder == Holder::Blocked
+    while matches!(load.holder, Holder::Blocked | Holder::Served)
         && first.info("clients")?.get("blocked_clients") != Some(&count.to_string())
     {
         if began.elapsed() > ANSWER_TIMEOUT {
