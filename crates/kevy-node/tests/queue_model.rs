@@ -1,4 +1,4 @@
-//! The queues of batches under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its mutexes.
+//! The queues of batches under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its locks.
 
 #[path = "../src/exec/batch/queues.rs"]
 mod queues;
@@ -9,6 +9,7 @@ mod sync {
 }
 
 use kevy_proto::ids::ShardId;
+use loom::sync::RwLock;
 use loom::sync::atomic::fence;
 use loom::thread::{JoinHandle, spawn};
 use queues::Queues;
@@ -33,7 +34,7 @@ enum Fault {
 struct Process {
     queues: Queues<(char, usize)>,
     stores: [Mutex<History>; 2],
-    permit: Mutex<()>,
+    permit: RwLock<()>,
     clock: AtomicUsize,
     fault: Fault,
 }
@@ -53,7 +54,7 @@ impl Process {
                 .chunks(1)
                 .for_each(|one| self.queues.push_all(one, || [(name, 0)].into_iter()));
         }
-        let _permit = self.permit.lock();
+        let _permit = self.permit.read();
         let early = (self.fault == Fault::EarlyClock).then(|| self.now());
         self.queues.push_all(&BOTH, || {
             [(name, early.unwrap_or_else(|| self.now())); 2].into_iter()
@@ -64,11 +65,17 @@ impl Process {
     fn read(&self, ids: &[ShardId]) -> Option<(usize, Vec<History>)> {
         let latch = |id: &ShardId| self.stores[id.index()].lock().expect("no panic");
         let mut stores: Vec<_> = ids.iter().map(latch).collect();
+        if ids.len() > 1 && self.fault != Fault::NoPermitForUnits {
+            // A unit on several stores first tries to find all queues empty.
+            for (id, store) in ids.iter().zip(&mut stores) {
+                store.extend((0..self.queues.len(*id)).map_while(|_| self.queues.pop(*id)));
+            }
+        }
         let (now, mut permit) = (self.now(), None);
         if self.queues.has_parts(ids) {
             let try_permit = || {
                 self.fault == Fault::NoPermitForUnits || {
-                    permit = self.permit.try_lock().ok();
+                    permit = self.permit.try_write().ok();
                     permit.is_some()
                 }
             };
@@ -99,7 +106,7 @@ fn explore(fault: Fault, scenario: fn(&Arc<Process>)) {
         scenario(&Arc::new(Process {
             queues: Queues::new(2),
             stores: [Mutex::new(Vec::new()), Mutex::new(Vec::new())],
-            permit: Mutex::new(()),
+            permit: RwLock::new(()),
             clock: AtomicUsize::new(0),
             fault,
         }));
@@ -217,4 +224,14 @@ fn a_unit_that_catches_up_without_the_permit_sees_half_a_batch() {
 #[should_panic(expected = "time runs backwards")]
 fn a_batch_that_reads_the_clock_before_it_is_counted_runs_in_the_past() {
     explore(Fault::EarlyClock, clock_ticks);
+}
+
+#[test]
+fn a_withdrawn_batch_leaves_nothing_in_the_queues() {
+    explore(Fault::None, |process| {
+        let sender = sender(process, 'a');
+        process.queues.push_all(&BOTH, std::iter::empty);
+        sender.join().expect("no panic");
+        assert_eq!(BOTH.map(|id| process.queues.len(id)), [1, 1]);
+    });
 }
