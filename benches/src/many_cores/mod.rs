@@ -27,6 +27,8 @@ const PIPELINES: [usize; 3] = [1, 4, 16];
 /// A sample has about so many pipelines. Of so many samples, the one with the least CPU time counts.
 const SAMPLE_PIPELINES: usize = 2000;
 const SAMPLES: usize = 3;
+/// The time of a cache line between two cores of a Xeon. The cores at hand may be much nearer to each other.
+const FAR_LINE_MICROS: f64 = 0.14;
 
 /// The flags of `--many-cores`.
 #[derive(Clone, Debug, clap::Args)]
@@ -55,7 +57,8 @@ struct Row {
     counts: Counts,
     /// CPU time of a request if one-shard processes divide the keys and the connections among them.
     separate_micros: f64,
-    efficiency: f64,
+    /// With the measured time of a cache line, and with [`FAR_LINE_MICROS`].
+    efficiency: [f64; 2],
 }
 
 pub(crate) fn measure(kevy: &KevyArgs, options: &ManyCoresOptions) -> Result<Report, Error> {
@@ -92,11 +95,7 @@ pub(crate) fn measure(kevy: &KevyArgs, options: &ManyCoresOptions) -> Result<Rep
                         separate_micros.min(separate.sample(command, pipeline)?.cpu_micros);
                 }
                 samples.sort_by(|one, other| one.cpu_micros.total_cmp(&other.cpu_micros));
-                let (counts, busy) = (samples[0], connections.min(cores.into()) as f64);
-                let logged_turn =
-                    (command == "SET").then_some((connections * pipeline) as f64 / busy);
-                let efficiency =
-                    separate_micros / counts.predicted_micros(busy, logged_turn, line_micros);
+                let (counts, efficiency) = (samples[0], [0.0; 2]);
                 rows.push(Row {
                     command,
                     connections,
@@ -110,7 +109,29 @@ pub(crate) fn measure(kevy: &KevyArgs, options: &ManyCoresOptions) -> Result<Rep
         }
     }
     rows.sort_by_key(|row| (row.command, row.connections, row.pipeline));
+    for at in 0..rows.len() {
+        rows[at].efficiency =
+            [line_micros, FAR_LINE_MICROS].map(|line| predict(&rows[at], &rows, line));
+    }
     Ok(Report { line_micros, rows })
+}
+
+fn predict(row: &Row, all: &[Row], line_micros: f64) -> f64 {
+    // Switching between many threads on one core inflates their CPU time, which would make all sharing look cheap.
+    let alike = all
+        .iter()
+        .filter(|of| (of.command, of.pipeline) == (row.command, row.pipeline));
+    let least_micros = alike.map(|of| of.separate_micros).fold(f64::MAX, f64::min);
+    let cpu_micros = least_micros * (row.counts.cpu_micros / row.separate_micros).max(1.0);
+    let busy = row.connections.min(row.cores.into()) as f64;
+    let logged_turn =
+        (row.command == "SET").then_some((row.connections * row.pipeline) as f64 / busy);
+    least_micros
+        / Counts {
+            cpu_micros,
+            ..row.counts
+        }
+        .predicted_micros(busy, logged_turn, line_micros)
 }
 
 /// Starts a server with its log, a memory limit and so many keys.
@@ -253,7 +274,7 @@ impl Clients {
 }
 
 pub(crate) fn table(report: &Report) -> String {
-    let head = "command,connections,P,cores,locks,log locks,counters,latches,parts,shared lines,wake-ups,system calls,CPU us,separate us,efficiency";
+    let head = "command,connections,P,cores,locks,log locks,counters,latches,parts,shared lines,wake-ups,system calls,CPU us,separate us,efficiency,far cores";
     let mut lines = vec![head.split(',').map(String::from).collect::<Vec<_>>()];
     for row in &report.rows {
         let of = row.counts;
@@ -274,7 +295,8 @@ pub(crate) fn table(report: &Report) -> String {
             of.system_calls,
             of.cpu_micros,
             row.separate_micros,
-            row.efficiency,
+            row.efficiency[0],
+            row.efficiency[1],
         ];
         lines.push([&names[..], &figures.map(|figure| format!("{figure:.2}"))].concat());
     }

@@ -33,7 +33,7 @@ fn parts(listeners: Vec<Vec<Listener>>) -> (Vec<HostParts>, Arc<[Doorbell]>, Con
         .zip(listeners)
         .zip(ends.into_iter().zip(gauges))
         .map(|((poll, listeners), (mesh, gauge))| HostParts {
-            idleness: super::idleness::Idleness::default(),
+            idleness: idleness::Idleness::default(),
             shares_cores: false,
             gauge,
             core: None,

@@ -45,11 +45,14 @@ pub(super) struct Seat {
     board: Option<Board>,
 }
 
+/// A shard's poller, and its view of the others.
+type Poller = (Poll, Idleness);
+
 pub(super) fn seats(
     settings: &Arc<Settings>,
     common: &Common,
     plan: &Plan,
-    (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<(Poll, Idleness)>),
+    (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<Poller>),
     mut listeners: ListenersByShard,
     doorbells: &Arc<[Doorbell]>,
 ) -> Vec<Seat> {

@@ -17,19 +17,22 @@ fn start() -> (Server, Connection) {
 }
 
 fn count(client: &mut Connection, field: &str) -> usize {
-    info(client, "stats", field).parse().unwrap()
+    info(client, "stats", field).parse().expect("a number")
 }
 
 fn send(client: &mut Connection, lines: &[String]) {
     let encode = |line: &String| request(&line.split(' ').collect::<Vec<_>>());
     client
         .send(&lines.iter().flat_map(encode).collect::<Vec<_>>())
-        .unwrap();
+        .expect("the server reads");
 }
 
 fn pipeline(client: &mut Connection, lines: &[String]) -> Vec<Reply> {
     send(client, lines);
-    lines.iter().map(|_| client.read().unwrap()).collect()
+    lines
+        .iter()
+        .map(|_| client.read().expect("a reply"))
+        .collect()
 }
 
 /// So many lines, in which `#` counts.
@@ -53,10 +56,11 @@ fn tracker(server: &Server, options: &str) -> Connection {
 fn read_tracked(client: &mut Connection) -> (Reply, Vec<String>) {
     let mut keys = Vec::new();
     loop {
-        match client.read().unwrap() {
-            Reply::Push(message) => keys.extend(message[1].items().iter().map(Reply::text)),
-            reply => return (reply, keys),
-        }
+        let reply = client.read().expect("a reply");
+        let Reply::Push(message) = &reply else {
+            return (reply, keys);
+        };
+        keys.extend(message[1].items().iter().map(Reply::text));
     }
 }
 

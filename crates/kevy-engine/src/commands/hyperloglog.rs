@@ -206,7 +206,7 @@ fn union(cx: &mut Context<'_>, keys: Args<'_>) -> Result<Union, ErrorReply> {
                 .get_or_insert_with(hyperloglog::DenseUnion::new)
                 .add(bytes),
             Encoding::Sparse => {
-                hyperloglog::merge_into(&mut union.registers, bytes).map_err(corrupted)?
+                hyperloglog::merge_into(&mut union.registers, bytes).map_err(corrupted)?;
             }
         }
     }

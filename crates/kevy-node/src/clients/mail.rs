@@ -235,7 +235,7 @@ impl Clients {
                 }
                 Mail::Invalidation(invalidation) => self.take_invalidation(env, invalidation),
                 Mail::Broadcast { listener, to, keys } => {
-                    self.take_broadcast(env, (listener, to), &keys)
+                    self.take_broadcast(env, (listener, to), &keys);
                 }
                 Mail::Fence(connection, number) => self.lift_fence(env, connection, number),
                 Mail::MonitorLine(line) => self.take_lines(env, &line),

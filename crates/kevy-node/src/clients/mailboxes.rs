@@ -28,9 +28,11 @@ pub(super) const MAILBOX_BYTES: usize = 1024 * 1024;
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     routes: ReadMostly<Routes>,
-    /// Each mailbox, and whether it has mail.
-    boxes: Box<[CachePadded<(Mutex<Mailbox>, AtomicBool)>]>,
+    boxes: Box<[CachePadded<Flagged>]>,
 }
+
+/// A mailbox, and whether it has mail.
+type Flagged = (Mutex<Mailbox>, AtomicBool);
 
 #[derive(Debug, Default)]
 struct Routes {
@@ -50,7 +52,7 @@ pub(super) struct Mailbox {
 }
 
 /// Mail with the shard that gets it.
-type Routed = SmallVec<[(ShardId, Mail, Dependencies); 2]>;
+type Addressed = SmallVec<[(ShardId, Mail, Dependencies); 2]>;
 
 impl Mailboxes {
     pub(super) fn new(shards: u16) -> Self {
@@ -88,14 +90,14 @@ impl Mailboxes {
         stores: &Stores,
         letters: impl Iterator<Item = Letter>,
     ) -> u64 {
-        let (routes, mut routed) = (self.routes.read(env.id()), Routed::new());
-        letters.for_each(|letter| routes.route(env, letter, &mut routed));
-        self.put(env, stores, &mut routed);
+        let (routes, mut addressed) = (self.routes.read(env.id()), Addressed::new());
+        letters.for_each(|letter| routes.route(env, letter, &mut addressed));
+        self.put(env, stores, &mut addressed);
         routes.moves
     }
 
-    fn put(&self, env: &mut Env, stores: &Stores, routed: &mut Routed) {
-        let mut receivers: SmallVec<[ShardId; 8]> = routed.iter().map(|(to, ..)| *to).collect();
+    fn put(&self, env: &mut Env, stores: &Stores, addressed: &mut Addressed) {
+        let mut receivers: SmallVec<[ShardId; 8]> = addressed.iter().map(|(to, ..)| *to).collect();
         receivers.sort_unstable();
         receivers.dedup();
         let mut locked = SmallVec::<[_; 8]>::new();
@@ -110,7 +112,7 @@ impl Mailboxes {
             }
             locked.push(mailbox);
         }
-        for (to, mail, dependencies) in routed.drain(..) {
+        for (to, mail, dependencies) in addressed.drain(..) {
             let mailbox = &mut locked[receivers.partition_point(|other| *other < to)];
             let before = mailbox.bytes;
             mailbox.bytes += mail.len_bytes();
@@ -154,9 +156,9 @@ impl Move<'_> {
             self.routes.homes.insert(session.id, to);
         }
         self.routes.moves += 1;
-        let mut routed = Routed::new();
-        routed.push((to, Mail::Session(session), Dependencies::default()));
-        self.mailboxes.put(env, stores, &mut routed);
+        let mut addressed = Addressed::new();
+        addressed.push((to, Mail::Session(session), Dependencies::default()));
+        self.mailboxes.put(env, stores, &mut addressed);
     }
 }
 
@@ -168,8 +170,8 @@ impl Routes {
             .unwrap_or_else(|| connection.shard(env.shards()))
     }
 
-    fn route(&self, env: &Env, letter: Letter, routed: &mut Routed) {
-        let mut put = |to, mail| routed.push((to, mail, letter.dependencies.clone()));
+    fn route(&self, env: &Env, letter: Letter, addressed: &mut Addressed) {
+        let mut put = |to, mail| addressed.push((to, mail, letter.dependencies.clone()));
         match (letter.to, letter.mail) {
             (Address::Shard(shard), mail) => put(shard, mail),
             (Address::Connection(connection), mail) => put(self.home(env, connection), mail),

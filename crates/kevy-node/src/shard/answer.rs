@@ -21,9 +21,7 @@ impl Shard {
         if self.replication.is_some() && matches!(query, Query::Summary { .. }) {
             self.log_all();
         }
-        self.own_store();
-        self.stores.own().waiters.remove_served(self.env.id());
-        self.gather_sharing();
+        self.update_figures();
         if !matches!(query, Query::Summary { .. }) {
             self.stores.release();
         }
@@ -91,6 +89,13 @@ impl Shard {
             | Query::FlushScripts => Answer::Done,
         };
         self.reply(caller, answer);
+    }
+
+    /// Latches this shard's store, and brings up to date what requests leave for later.
+    pub(super) fn update_figures(&mut self) {
+        let id = self.env.id();
+        self.own_store().waiters.remove_served(id);
+        self.gather_sharing();
     }
 
     pub(super) fn refuse_caller(&mut self, caller: Caller, text: &'static str) {

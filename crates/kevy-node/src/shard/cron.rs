@@ -53,7 +53,7 @@ impl Shard {
         self.look_after_databases();
         self.own_store().keyspace.end_abandoned_dumps();
         self.own_store().shrink_tables();
-        self.stores.own().waiters.remove_served(self.env.id());
+        self.update_figures();
         if self
             .clients
             .tend_tracking_table(&self.env, &mut self.stores)
@@ -61,7 +61,6 @@ impl Shard {
             self.lifecycle.next_cron = self.env.now().monotonic;
         }
         self.flush_mail();
-        self.gather_sharing();
         if let Some(router) = self.env.router() {
             self.stores.count_standby_bytes(self.env.id(), router);
         }

@@ -218,7 +218,7 @@ impl<'a> Parser<'a> {
     fn assign(&mut self, target: Value<'a>) -> Option<()> {
         match target {
             Value::Local(index) if !self.lasting.contains_key(&index) => {
-                self.locals[index] = Value::Unknown
+                self.locals[index] = Value::Unknown;
             }
             Value::Field => {}
             _ => return None,

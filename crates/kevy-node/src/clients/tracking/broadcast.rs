@@ -58,10 +58,10 @@ pub(crate) struct Broadcast {
 impl Broadcast {
     fn new(keys: Vec<(Bytes, Option<ConnectionId>)>) -> Self {
         let (mut encoded, mut causes) = (BytesMut::new(), BTreeSet::new());
-        let mut encoder = Encoder::new(&mut encoded, RespVersion::V2);
-        encoder.array(keys.len());
+        let mut array = Encoder::new(&mut encoded, RespVersion::V2);
+        array.array(keys.len());
         for (key, cause) in &keys {
-            encoder.bulk(key);
+            array.bulk(key);
             causes.extend(cause);
         }
         Self {

@@ -315,18 +315,18 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None)
                 if !session.is_listening() && self.shards() > 1 =>
             {
-                self.share_permit()?
+                self.share_permit()?;
             }
             // Keyspace events of parts that are queued must not reach a later subscription.
             (Kind::Subscribe, None) if notifies(&self.env) => {
-                self.acquire_all_for(Exclusive::Command)?
+                self.acquire_all_for(Exclusive::Command)?;
             }
             (Kind::Subscribe | Kind::Unsubscribe, None) => self.close_tickets()?,
             _ if session.is_listening()
                 && self.clients.has_open_tickets()
                 && matches!(command.name, "hello" | "quit" | "reset" | "tracking") =>
             {
-                self.close_tickets()?
+                self.close_tickets()?;
             }
             (Kind::Exclusive, None)
                 if command.name == "psync"

@@ -82,7 +82,7 @@ impl Shard {
             match &chore {
                 Some(Chore::Cut) => self.stores.cut_for_redis(&mut self.env, id),
                 Some(Chore::Replay(replay)) => {
-                    part.replies.dependencies = self.run_replay(id, replay)
+                    part.replies.dependencies = self.run_replay(id, replay);
                 }
                 None => {
                     unix = unix.max(part.stamp.unix);

@@ -70,7 +70,7 @@ impl Shard {
             let args = Args::new(input, &own);
             if how == Join::ByPosition {
                 self.reply_strings(id, args.skip(1).iter(), call, &mut replies.bytes, |end| {
-                    replies.ends.push(end)
+                    replies.ends.push(end);
                 });
                 continue;
             }

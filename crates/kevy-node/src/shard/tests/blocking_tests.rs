@@ -21,9 +21,7 @@ impl Process {
 
     pub(super) fn assert_nobody_waits(&mut self) {
         // A client that was served from one store leaves its other stores in their next cron.
-        self.shards
-            .iter_mut()
-            .for_each(crate::shard::Shard::run_cron);
+        self.shards.iter_mut().for_each(Shard::run_cron);
         self.assert_nothing_is_left();
         for shard in &self.shards {
             assert!(
