@@ -1,6 +1,7 @@
 //! Dense registers: six bits each, the lowest bits of a byte first.
 
-use super::{Observation, REGISTERS};
+use super::{HEAD_BYTES, Observation, REGISTERS};
+use alloc::{vec, vec::Vec};
 
 /// Bits of a register.
 const BITS: usize = 6;
@@ -31,6 +32,128 @@ pub(super) fn raise(registers: &mut [u8], observation: Observation) -> bool {
     true
 }
 
+/// Raises `counts`, which has a byte for each register, to `registers`.
+///
+/// Each step is a loop without branches over a block, which the compiler turns into vector instructions.
+pub(super) fn merge_into(counts: &mut [u8], registers: &[u8]) {
+    const WORDS: usize = 64;
+    let blocks = registers.as_chunks::<{ WORDS * BITS }>().0;
+    for (counts, block) in counts
+        .as_chunks_mut::<{ WORDS * 8 }>()
+        .0
+        .iter_mut()
+        .zip(blocks)
+    {
+        // Each word gets eight registers in its low six bytes.
+        let mut words = [[0; 8]; WORDS];
+        for (at, word) in words[..WORDS - 1].iter_mut().enumerate() {
+            word.copy_from_slice(&block[at * BITS..][..8]);
+        }
+        words[WORDS - 1][..BITS].copy_from_slice(&block[(WORDS - 1) * BITS..]);
+        for word in &mut words {
+            *word = spread(u64::from_le_bytes(*word)).to_le_bytes();
+        }
+        for (count, held) in counts.iter_mut().zip(words.as_flattened()) {
+            *count = (*count).max(*held);
+        }
+    }
+}
+
+/// Gives each of the eight registers in the low 48 bits a byte of its own.
+fn spread(packed: u64) -> u64 {
+    let fours = (packed & 0x00ff_ffff) | (packed << 8 & 0x00ff_ffff_0000_0000);
+    let twos = (fours & 0x0000_0fff_0000_0fff) | (fours << 4 & 0x0fff_0000_0fff_0000);
+    (twos & 0x003f_003f_003f_003f) | (twos << 2 & 0x3f00_3f00_3f00_3f00)
+}
+
+/// Sets all `registers` to `counts`, none of which exceeds [`MAX`].
+pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
+    for (counts, packed) in counts
+        .as_chunks::<8>()
+        .0
+        .iter()
+        .zip(registers.as_chunks_mut::<BITS>().0)
+    {
+        let ones = u64::from_le_bytes(*counts);
+        let twos = (ones & 0x003f_003f_003f_003f) | (ones >> 2 & 0x0fc0_0fc0_0fc0_0fc0);
+        let fours = (twos & 0x0000_0fff_0000_0fff) | (twos >> 4 & 0x00ff_f000_00ff_f000);
+        let eight = (fours & 0x00ff_ffff) | (fours >> 8 & 0xffff_ff00_0000);
+        packed.copy_from_slice(&eight.to_le_bytes()[..BITS]);
+    }
+}
+
+/// The union of many dense ones, which are not unpacked one by one.
+///
+/// Registers can be compared where they stand, as long as each lies within a byte. Of the four in three bytes, the outer two do. The
+/// inner two do once the bytes are shifted by four bits.
+#[derive(Debug)]
+pub(crate) struct DenseUnion {
+    outer: Vec<u8>,
+    inner: Vec<u8>,
+}
+
+/// A multiple of three, and of the width of any vector.
+const BLOCK: usize = 192;
+
+const fn repeat(masks: [u8; 3]) -> [u8; BLOCK] {
+    let (mut all, mut at) = ([0; BLOCK], 0);
+    while at < BLOCK {
+        all[at] = masks[at % 3];
+        at += 1;
+    }
+    all
+}
+
+impl DenseUnion {
+    pub(crate) fn new() -> Self {
+        Self {
+            outer: vec![0; BYTES],
+            inner: vec![0; BYTES],
+        }
+    }
+
+    /// Adds a dense one, with its head.
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        const OUTER: [u8; BLOCK] = repeat([MAX, 0, MAX << 2]);
+        const INNER: [u8; BLOCK] = repeat([0, MAX << 2, MAX]);
+        // Each byte is joined with the one before. For the first that is a byte of the head, which the mask removes.
+        let [blocks, before] =
+            [HEAD_BYTES, HEAD_BYTES - 1].map(|start| bytes[start..].as_chunks::<BLOCK>().0);
+        for (outer, block) in self.outer.as_chunks_mut::<BLOCK>().0.iter_mut().zip(blocks) {
+            raise_block(outer, |at| block[at] & OUTER[at]);
+        }
+        for (inner, (block, before)) in self
+            .inner
+            .as_chunks_mut::<BLOCK>()
+            .0
+            .iter_mut()
+            .zip(blocks.iter().zip(before))
+        {
+            raise_block(inner, |at| (before[at] >> 4 | block[at] << 4) & INNER[at]);
+        }
+    }
+
+    /// Raises `counts`, which has a byte for each register, to the union.
+    pub(crate) fn merge_into(mut self, counts: &mut [u8]) {
+        self.outer
+            .iter_mut()
+            .zip(&self.inner)
+            .for_each(|(byte, inner)| *byte |= inner >> 4);
+        self.outer
+            .iter_mut()
+            .zip(&self.inner[1..])
+            .for_each(|(byte, next)| *byte |= next << 4);
+        merge_into(counts, &self.outer);
+    }
+}
+
+#[inline]
+fn raise_block(block: &mut [u8; BLOCK], other: impl Fn(usize) -> u8) {
+    for (at, byte) in block.iter_mut().enumerate() {
+        *byte = (*byte).max(other(at));
+    }
+}
+
 /// All registers.
 pub(super) fn iter(registers: &[u8]) -> impl Iterator<Item = u8> {
     let (groups, _) = registers.as_chunks::<3>();
@@ -42,4 +165,31 @@ pub(super) fn iter(registers: &[u8]) -> impl Iterator<Item = u8> {
             c >> 2,
         ]
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocks_are_merged_and_packed_as_single_registers_are() {
+        let mut rng = kevy_proto::rng::Rng::from_seed(1);
+        let [one, mut expected] = [(); 2].map(|()| [(); BYTES].map(|()| rng.next_u64() as u8));
+        let mut counts = vec![0; REGISTERS];
+        merge_into(&mut counts, &one);
+        assert!(counts.iter().copied().eq(iter(&one)));
+        merge_into(&mut counts, &expected);
+        let (mut union, mut united) = (DenseUnion::new(), vec![0; REGISTERS]);
+        for registers in [&one, &expected] {
+            union.add(&[&[0xff; HEAD_BYTES][..], registers].concat());
+        }
+        union.merge_into(&mut united);
+        assert_eq!(united, counts);
+        for (index, count) in iter(&one).enumerate() {
+            raise(&mut expected, Observation { index, count });
+        }
+        let mut packed = [0; BYTES];
+        pack(&counts, &mut packed);
+        assert_eq!(packed, expected);
+    }
 }
