@@ -39,6 +39,15 @@ done
 redis-cli -p 6004 flushall; redis-cli -p 6004 save; redis-cli -p 6004 set user:2 new
 ";
 
+/// Clients that the TLS proxy must refuse. Each tries to overwrite the key, which an admitted client then reads.
+const REFUSED_CLIENTS: &str = "certificate stranger
+overwrite() { redis-cli -p 6380 $@ set greeting changed; }
+overwrite || echo refused plain text
+overwrite --tls --cacert ca.crt || echo refused no certificate
+overwrite --tls --cacert ca.crt --cert stranger.crt --key stranger.key || echo refused unknown certificate
+tls get greeting
+";
+
 /// What a script is made of.
 enum Step {
     /// The block at this place in the section.
@@ -58,7 +67,7 @@ const SERVE: Step = Shell("kevy --dir data --port 6004 &");
 const AGAIN: Step = Shell("redis-cli -p 6004 shutdown; wait $!; rm -r data");
 
 #[rustfmt::skip]
-const WALKTHROUGHS: [Walkthrough; 11] = [
+const WALKTHROUGHS: [Walkthrough; 12] = [
     ("CLUSTER", &[Block("Cluster mode", 0)], &["0-8191", "8192-16383", "MOVED 12182 127.0.0.1:6006", "OK\nOK\n"]),
     (
         "AVAILABILITY",
@@ -116,6 +125,8 @@ const WALKTHROUGHS: [Walkthrough; 11] = [
         &["db0 FLUSHALL", "errors: 1, replies: 2", "old\nnew\n", "SET user:2 new"]),
     ("MONITORING", &[Block("Metrics and probes", 0)], &["ok\n", "kevy_shard_keys{shard=\"1\"}", "Shards of 127.0.0.1:6004"]),
     ("SCOPES", &[Block("Example", 0)], &["MISDIRECTED writer is 127.0.0.1:6004", "OK\n", "10\n"]),
+    ("SECURITY", &[Block("A TLS proxy", 0), Block("A TLS proxy", 1), Shell(REFUSED_CLIENTS)],
+        &["OK\n", "refused plain text", "refused no certificate", "refused unknown certificate", "hello\n"]),
 ];
 
 /// The blocks that are not run, each with its reason.
