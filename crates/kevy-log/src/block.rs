@@ -74,10 +74,32 @@ impl Compressor {
     }
 }
 
+/// Replaces `effects` by a block that every reader sorts into its own stores, for a writer that keeps no [`Compressor`].
+pub fn compress_unsorted(effects: &mut Effects) {
+    if let Some(mut compressor) = Compressor::new() {
+        compressor.compress(effects, ShardId(0), 1);
+    }
+}
+
 impl fmt::Debug for Compressor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Compressor").finish_non_exhaustive()
     }
+}
+
+/// Compresses whole entries for a peer, if that is worthwhile.
+pub fn compress_entries(entries: &[u8]) -> Option<Vec<u8>> {
+    ENTRY_BYTES
+        .contains(&entries.len())
+        .then(|| zstd::bulk::compress(entries, LEVEL).ok())?
+}
+
+/// Reverses [`compress_entries`]. Returns `None` if the data is damaged, or would grow beyond what that takes.
+pub fn expand_entries(data: &[u8]) -> Option<Vec<u8>> {
+    let length = usize::try_from(zstd::zstd_safe::get_frame_content_size(data).ok()??).ok()?;
+    ENTRY_BYTES
+        .contains(&length)
+        .then(|| zstd::bulk::decompress(data, length).ok())?
 }
 
 pub(crate) struct Block<'a> {
@@ -177,6 +199,15 @@ mod tests {
             Ok(())
         );
         assert_eq!(keyspace.entries_of(3).count(), 1);
+    }
+
+    #[test]
+    fn compressed_entries_expand_only_if_they_are_whole_and_within_the_limit() {
+        let data = compress_entries(&[7; 1000]).unwrap();
+        assert_eq!(expand_entries(&data), Some(vec![7; 1000]));
+        assert_eq!(expand_entries(&data[..data.len() - 1]), None);
+        let too_long = zstd::bulk::compress(&vec![7; ENTRY_BYTES.end() + 1], LEVEL).unwrap();
+        assert_eq!(expand_entries(&too_long), None);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub use aside::{ASIDE_PREFIX, AsideReason, MOST_COPIES_ASIDE, is_aside_full, set
 #[doc(hidden)]
 pub use backlog::{BacklogRange, BacklogReader};
 #[doc(hidden)]
-pub use block::Compressor;
+pub use block::{Compressor, compress_entries, compress_unsorted, expand_entries};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
 #[expect(deprecated, reason = "released items keep their paths")]

@@ -46,12 +46,14 @@ pub enum Frame {
     Sync,
     /// The offsets that the subscriber has applied, and made durable.
     Ack(u64, u64),
+    /// [`Frame::Keys`] on the wire: a Zstandard frame with its entries.
+    CompressedKeys(Bytes),
 }
 
 wire_enum!(Frame {
     0 => Heartbeat(heartbeat, announcement), 1 => Subscribe(subscription), 2 => Refused(reason), 3 => Credit(bytes),
     4 => Resume, 5 => FullSync(history), 6 => Keys(entries), 7 => Changes(entries), 8 => Synced(history),
-    9 => Records(records), 10 => Sync, 11 => Ack(applied, durable)
+    9 => Records(records), 10 => Sync, 11 => Ack(applied, durable), 12 => CompressedKeys(data)
 });
 
 /// The first frame of a stream.

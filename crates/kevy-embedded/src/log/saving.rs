@@ -215,8 +215,9 @@ impl Saver {
                 }
             }
             drop(shard);
+            kevy_log::compress_unsorted(&mut effects);
             let journal = &mut log.lock().journal;
-            journal.push_entries(effects.iter());
+            journal.push_encoded_entries(&effects.encoded());
             if self.left.is_empty() {
                 journal.complete_snapshot(self.keys);
             }

@@ -158,6 +158,9 @@ impl Progress {
             }
         }
         drop(shard);
+        if self.transfer.may_compress(&lock(stream).source) {
+            kevy_log::compress_unsorted(&mut effects);
+        }
         let frames = self.frames.push(effects.iter());
         self.transfer.send(&mut lock(stream).source, &frames);
         Step::GoOn

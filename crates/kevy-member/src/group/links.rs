@@ -55,6 +55,8 @@ struct Link {
     /// Frames that wait for credit. Senders ask for the window before each step, so these are the rest of one step, and
     /// the frames without entries behind it.
     held: VecDeque<Frame>,
+    /// Keys within the window, and the frames behind them. They are compressed at the end of the turn, when no store is latched.
+    unencoded: Vec<Frame>,
     /// What was processed and not credited yet.
     owed: u64,
     is_credit_due: bool,
@@ -114,6 +116,7 @@ impl Links {
             inbox_bytes: 0,
             in_flight: 0,
             held: VecDeque::new(),
+            unencoded: Vec::new(),
             owed: 0,
             is_credit_due: false,
             heard_at: now,
@@ -253,6 +256,7 @@ impl Links {
     pub(super) fn refuse(&mut self, id: LinkId, reason: String) {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.held.clear();
+            link.encode_keys();
         }
         self.send(id, &Frame::Refused(reason));
         match self.by_id.get_mut(&id).filter(|link| link.is_connected) {
@@ -322,6 +326,7 @@ impl Links {
                 silent.push(*id);
                 continue;
             }
+            link.encode_keys();
             // Credit for records goes out with their acknowledgement, which follows them soon.
             let is_due = link.owed >= WINDOW_BYTES / 8
                 || (link.owed > 0 && (link.is_credit_due || !link.output.is_empty()))
@@ -375,7 +380,22 @@ impl Link {
 
     fn write(&mut self, frame: &Frame) {
         self.in_flight += cost(frame);
-        frame.encode(&mut self.output);
+        if matches!(frame, Frame::Keys(_)) || !self.unencoded.is_empty() {
+            self.unencoded.push(frame.clone());
+        } else {
+            frame.encode(&mut self.output);
+        }
+    }
+
+    fn encode_keys(&mut self) {
+        for mut frame in self.unencoded.drain(..) {
+            if let Frame::Keys(entries) = &frame
+                && let Some(data) = kevy_log::compress_entries(entries)
+            {
+                frame = Frame::CompressedKeys(data.into());
+            }
+            frame.encode(&mut self.output);
+        }
     }
 
     fn take_credit(&mut self, bytes: u64) {
@@ -393,7 +413,7 @@ impl Link {
         }
         let is_stream = self.role == Role::Stream;
         while !self.is_new
-            && let Some(frame) = Frame::decode(
+            && let Some(mut frame) = Frame::decode(
                 &mut self.input,
                 if is_stream {
                     MAX_STREAM_FRAME_BYTES
@@ -409,6 +429,11 @@ impl Link {
             if let Frame::Credit(bytes) = frame {
                 self.take_credit(bytes);
                 continue;
+            }
+            if let Frame::CompressedKeys(data) = &frame {
+                let entries =
+                    kevy_log::expand_entries(data).ok_or("compressed keys are damaged")?;
+                frame = Frame::Keys(entries.into());
             }
             let is_over = cost(&frame) > 0 && self.inbox_bytes >= WINDOW_BYTES;
             if is_over || self.inbox.len() >= INBOX_FRAMES {

@@ -2,7 +2,7 @@
 
 use super::{Durability, Event, Log};
 use crate::base::{Caller, Env, Reply};
-use crate::settings::AppendFsync;
+use kevy_config::AppendFsync;
 use kevy_log::history::{Archive, Limits, Name, Summary};
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::resp::ErrorReply;
