@@ -1,4 +1,4 @@
-//! All that the inputs come to: the settings, in their two parts, and warnings.
+//! The resolved configuration: the settings, in their two parts, and warnings.
 
 use super::Settings;
 use super::credentials::{self, Credentials};
@@ -30,7 +30,7 @@ pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;
 pub struct Configuration {
     /// The settings.
     pub settings: Settings,
-    /// What is not among them.
+    /// The settings that `Settings` has no fields for.
     pub startup: Startup,
     /// What does not keep the server from starting.
     pub warnings: Vec<Fault>,
@@ -64,7 +64,7 @@ pub struct Startup {
     pub history_seconds: u64,
     /// `history-max-size`, in bytes.
     pub history_max_size: u64,
-    /// Of keys and of clients.
+    /// The settings for evicting keys and clients.
     pub eviction: Eviction,
     /// `replica-priority`, if it is set.
     pub replica_priority: Option<u32>,

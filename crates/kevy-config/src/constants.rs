@@ -1,4 +1,4 @@
-//! Settings of Redis that kevy has once and for all: clients ask for them, and these answers are true.
+//! Settings of Redis that have a fixed value in kevy. They exist because clients ask for them.
 
 use super::directive::{Live, RESTART};
 

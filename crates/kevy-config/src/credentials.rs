@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_survives_a_rewrite_and_a_conversion() {
+    fn credentials_survive_a_rewrite_and_a_conversion() {
         let mut set = Credentials::default();
         let mut arguments: Vec<&[u8]> = vec![b"MasterAuth", b"a \"b\"\n\\\xc3\xa9", b"hz", b"5"];
         assert_eq!(set.extract(&mut arguments), Ok(true));

@@ -49,13 +49,15 @@ pub struct Directive<S = Settings> {
 /// Whether `CONFIG SET` changes a setting while the server runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Live {
-    /// It does.
+    /// The setting can be changed at run time.
     Yes,
-    /// Only a restart does.
+    /// Changing the setting needs a restart.
     Immutable,
-    /// Only a restart does, since clients must not choose where files are written; Redis has its own words for that.
+    /// Changing the setting needs a restart, since clients must not choose where files are written;
+    /// Redis has its own error for that.
     Protected,
-    /// It may be set to what it is, since test suites of clients do that; here is why no other value will do.
+    /// Only the current value is accepted, because clients' test suites set it. Holds the reason
+    /// for refusing others.
     Fixed(&'static str),
 }
 
@@ -77,7 +79,7 @@ impl<S: Default> Directive<S> {
     pub fn redis_text(&self, settings: &S, name: &str) -> String {
         let text = self.kind.redis_text(settings);
         match text.parse::<u64>() {
-            // Rounded up: what is less than the alias can say is not nothing.
+            // Round up, so that a small value does not show as 0 in the alias's larger unit.
             Ok(number) if self.is_in_other_units(name) => {
                 number.div_ceil(self.alias_factor as u64).to_string()
             }
@@ -88,7 +90,7 @@ impl<S: Default> Directive<S> {
     /// What `value`, written for one of the row's names, is in the row's own units.
     pub fn in_own_units<'a>(&self, value: &'a str, name: &str) -> Cow<'a, str> {
         match value.parse::<i64>() {
-            // What is no number, or not written as one should be, is judged as it is.
+            // Pass a malformed number on unchanged, so that the parser reports it.
             Ok(number) if self.is_in_other_units(name) && number.to_string() == value => {
                 number.saturating_mul(self.alias_factor).to_string().into()
             }
@@ -168,7 +170,7 @@ pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> +
         .chain([("metrics", "Prometheus metrics and probes.")])
 }
 
-/// What is said of a setting that may only be set to what it is.
+/// The error for an attempt to change a fixed setting.
 pub(super) const RESTART: &str = "can't set immutable config";
 
 /// What most rows have in common.

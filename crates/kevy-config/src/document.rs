@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn effective_settings_give_themselves() {
+    fn printed_settings_parse_to_the_same_settings() {
         let settings = resolved(
             "[server]\nbind = '::1 127.0.0.1'\nmaxmemory = '3gb'\naccept_shards = 2\ndir = '/a \"b\"'\nunixsocketperm = 750\n\
              client_output_buffer_limit = 'normal 1 2 3'\n[cluster]\nenabled = true\nport_base = 7000",

@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_says_where_what_and_how() {
+    fn a_fault_shows_its_origin_problem_and_advice() {
         let origin = Origin::File {
             name: "kevy.toml".into(),
             line: 3,

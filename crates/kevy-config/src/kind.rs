@@ -250,7 +250,7 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, Invalid> {
     if number.is_empty() {
         return Err(Invalid::NotMemory);
     }
-    // Too large to be read is as large as can be, as in C.
+    // A number that overflows saturates, as with C's `strtoull`.
     let number: u64 = number.parse().unwrap_or(u64::MAX);
     number.checked_mul(factor).ok_or(Invalid::NotMemory)
 }

@@ -167,7 +167,7 @@ pub struct Memory {
 /// `[encoding]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Encoding {
-    /// What the engine heeds. The seed in it is each shard's own.
+    /// The engine's encoding limits. Each shard sets its own seed in them.
     pub limits: EncodingLimits,
     /// Accepted, without effect.
     pub list_compress_depth: u32,
@@ -362,7 +362,7 @@ impl Default for OutputLimits {
 }
 
 named_choices! {
-    /// What gives way when `maxmemory` is reached. The order is that of Redis's messages.
+    /// Which keys are evicted when `maxmemory` is reached. The order is that of Redis's messages.
     MaxmemoryPolicy {
         /// Least recently used among keys with a time to live.
         VolatileLru = "volatile-lru",
@@ -396,7 +396,7 @@ named_choices! {
 }
 
 impl HandbackChoice {
-    /// As the machine of scopes calls it.
+    /// The same choice as the type of `kevy-scope`.
     #[doc(hidden)]
     pub fn as_machine(self) -> kevy_scope::Handback {
         match self {

@@ -6,7 +6,7 @@ use super::kind::Invalid;
 use super::{Configuration, Settings};
 use kevy_proto::resp::ErrorReply;
 
-/// What one `CONFIG SET` comes to.
+/// The result of one `CONFIG SET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The settings from now on.
@@ -214,7 +214,7 @@ impl Target {
     }
 }
 
-/// Files and flags may say it in other words; Redis's `CONFIG SET` knows these alone.
+/// `CONFIG SET` accepts only `yes` and `no`, as in Redis. Files and flags accept more words.
 fn is_yes_or_no(value: &str) -> bool {
     ["yes", "no"]
         .iter()
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_restart_changes_may_be_set_to_what_it_is() {
+    fn a_fixed_setting_accepts_its_current_value() {
         for (name, value) in [
             ("port", "6004"),
             ("bind", "127.0.0.1"),

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_needs_is_told() {
+    fn missing_requirements_of_a_member_are_reported() {
         for (cluster, told) in [
             (TABLE.to_owned(), "[cluster] peers without node_id"),
             (

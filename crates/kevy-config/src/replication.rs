@@ -13,9 +13,9 @@ pub const CLIENT_PORT_SCHEME: &str = "redis://";
 const HOST_MAX_BYTES: usize = 253;
 
 named_choices! {
-    /// What a node is to others.
+    /// A node's role in replication.
     ReplicationRole {
-        /// It knows of no other.
+        /// The node does not replicate.
         Standalone = "standalone",
         /// Others follow it.
         Primary = "primary",
@@ -41,7 +41,7 @@ pub struct Replication {
     pub reconnect_window_ms: u64,
     /// Always true once resolved.
     pub replica_read_only: bool,
-    /// 0: any.
+    /// In milliseconds; 0 allows any staleness.
     pub replica_max_staleness_ms: u64,
     /// 0: none.
     pub min_replicas_to_write: u32,
@@ -70,7 +70,7 @@ impl Settings {
     /// Replicas connect to this port, and readers of shard `i`'s view to this port + `i`, unless the node stands alone.
     pub fn replication_port_base(&self) -> u16 {
         match self.replication.listen_port_base {
-            // What is resolved is in range if it is used.
+            // Validation rejects an overflow here whenever replication is on.
             0 => self.server.port.saturating_add(OFFSET_FROM_PORT),
             base => base,
         }
@@ -82,7 +82,7 @@ impl Settings {
         Some(format!("{host}:{}", base.checked_add(shard)?))
     }
 
-    /// The port of [`Settings::replication_port_base`] as it would be if there were more ports.
+    /// The port of [`Settings::replication_port_base`] without saturation, for range checks.
     pub(super) fn replication_ports_from(&self) -> u32 {
         match self.replication.listen_port_base {
             0 => u32::from(self.server.port) + u32::from(OFFSET_FROM_PORT),

@@ -20,7 +20,7 @@ impl Configuration {
     /// As [`rewritten`], with every setting.
     ///
     /// # Errors
-    /// As there.
+    /// If the old text is invalid, or the new one would not give these settings.
     pub fn rewritten(&self, text: &str) -> Result<String, String> {
         if self.startup.has_include_flag {
             return Err(

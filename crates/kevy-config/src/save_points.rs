@@ -5,9 +5,9 @@ use super::kind::Invalid;
 /// A snapshot is due when so many changes were made and so much time has passed since the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
-    /// Since the last snapshot.
+    /// The seconds since the last snapshot.
     pub seconds: u64,
-    /// Since the last snapshot.
+    /// The changes since the last snapshot.
     pub changes: u64,
 }
 

@@ -51,7 +51,7 @@ pub(super) struct Draft {
     pub(super) said: Said,
     /// Who set a directive last, by its name.
     origins: BTreeMap<&'static str, Origin>,
-    /// Directives with a fault of their own: what binds them to others is not judged.
+    /// Directives with an invalid value. Checks across several settings skip them.
     faulty: Vec<&'static str>,
 }
 

@@ -52,7 +52,7 @@ impl AsideReason {
 /// Moves the files `first`, and then the log, into a new directory. Returns its name, unless there was nothing to move.
 ///
 /// # Errors
-/// As the file system says. The next call goes on where this one has stopped.
+/// If a file operation fails. The next call goes on where this one has stopped.
 pub async fn set_aside(
     disk: &mut impl Disk,
     reason: AsideReason,
@@ -84,7 +84,7 @@ pub async fn set_aside(
 /// Whether [`set_aside`] would exceed [`MOST_COPIES_ASIDE`].
 ///
 /// # Errors
-/// As the file system says.
+/// If a file operation fails.
 pub async fn is_aside_full(
     disk: &mut impl Disk,
     reason: AsideReason,
@@ -94,7 +94,8 @@ pub async fn is_aside_full(
         && interrupted(disk, reason, &names).await?.is_none())
 }
 
-/// In order. The layout is last: until then a crash leaves a log that is known to lack files.
+/// The files to move, in order. The layout is last: until then a crash leaves a log that is known
+/// to lack files.
 async fn names_to_move(
     disk: &mut impl Disk,
     first: &[&str],
@@ -243,7 +244,7 @@ async fn marked(
     Ok(found)
 }
 
-/// Later than all others, whatever the clock has done.
+/// A directory number above all existing ones, even if the clock went back.
 async fn next_number(disk: &mut impl Disk, unix_ms: i64) -> Result<u64, DirectoryFault> {
     let after = numbers(disk).await?.pop().map_or(0, |last| last + 1);
     Ok(after.max(unix_ms.max(0) as u64))

@@ -1,28 +1,31 @@
-//! What a state that is being loaded is as replication counts it: the last position that the log told, and the entries behind it.
+//! Tracks the replication position while a log is loaded: the last logged position plus the entries
+//! after it.
 
 use kevy_proto::replication::Position;
 
-/// Counts what is carried out.
+/// Counts the entries that are replayed.
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     position: Option<Position>,
-    /// Something that counts was skipped behind it.
+    /// An entry after the last logged position was skipped.
     has_gap: bool,
 }
 
 impl Counting {
-    /// What the state is, if the log has ever said it. Its history is unknown if it is no beginning of what was written.
+    /// The loaded state's position, if the log has one. Its history is unknown unless the state is
+    /// a prefix of the writes.
     pub(super) fn position(&self) -> Option<&Position> {
         self.position.as_ref()
     }
 
-    /// The log says where it is.
+    /// Restarts the count at a logged position.
     pub(super) fn restart(&mut self, position: &Position) {
         self.position = Some(position.clone());
         self.has_gap = false;
     }
 
-    /// One more entry that counts. Only what is a beginning of all of them has a position.
+    /// Counts an entry. One that follows a skipped entry makes the position unknown, because the
+    /// state is then no prefix.
     pub(super) fn count(&mut self, in_log: bool, is_skipped: bool, is_dropped: bool) {
         if !in_log {
             return;

@@ -1,4 +1,4 @@
-//! What earlier starts decided about a log, and what of that a cut would take away.
+//! The rollbacks that earlier recoveries logged, and which of them a repair must preserve.
 //!
 //! A start that finds transactions incomplete says in its first frame which parts of earlier runs do not count: *dropped* ones, or
 //! all of later epochs than one (*skipped*). It says so on every shard. If a cut takes that frame away while what it speaks of
@@ -15,7 +15,7 @@ use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, push_dropped, push_skipped};
 use std::collections::BTreeSet;
 
-/// What a start decided.
+/// A rollback that a recovery decided on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
     /// These transactions of a run do not count.
@@ -85,8 +85,8 @@ pub(super) fn frame_of(decisions: &[Decision], position: u64) -> Bytes {
     framed(position, 0, 0, &entries)
 }
 
-/// The decisions about what is left of `shard` when its log is cut in the file `cut`, that are not left themselves. `all` are the
-/// shards of the process; of `cut` only frames stay if `stays`.
+/// The rollback decisions that must be logged again if `shard` is truncated in the file `cut`.
+/// `all` are the shards of the process; `stays` says whether `cut` keeps any frames.
 ///
 /// # Errors
 /// The run whose decisions no log can tell.
@@ -139,7 +139,7 @@ fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
             }
         }
     }
-    // Unless a repair has cut that log before `run`.
+    // A log that a repair has cut before `run` also lacks it, but its runs are earlier ones.
     later.retain(|run| !earlier.contains(run));
     later
 }

@@ -35,7 +35,7 @@ pub struct Opener {
     pub shards: u16,
     /// A number that no other run has.
     pub run: u64,
-    /// Where hashing starts.
+    /// The seed of the hash tables.
     pub seed: u64,
     /// The time.
     pub now: Now,
@@ -44,7 +44,7 @@ pub struct Opener {
 /// Opens the directory for a process, and makes it ready: for each shard, in order, what it is to load and go on with.
 ///
 /// # Errors
-/// Why that is not possible. Nothing that counts was changed then.
+/// If the directory cannot be opened. Its data is then unchanged.
 pub async fn open_directory(
     disk: &mut impl Disk,
     opener: &Opener,
@@ -77,7 +77,7 @@ pub async fn open_directory(
 /// Loads everything that the directory holds: a keyspace for each shard it was written by.
 ///
 /// # Errors
-/// Why that is not possible. Nothing is changed.
+/// If a file is missing, unreadable or damaged. Nothing is changed.
 pub async fn load_directory(
     disk: &mut impl Disk,
     opener: &Opener,
@@ -88,7 +88,7 @@ pub async fn load_directory(
 /// As [`load_directory`], and the requests that make its libraries of functions.
 ///
 /// # Errors
-/// Why that is not possible. Nothing is changed.
+/// If a file is missing, unreadable or damaged. Nothing is changed.
 pub async fn load_with_libraries(
     disk: &mut impl Disk,
     opener: &Opener,
@@ -110,7 +110,7 @@ pub(super) fn files(layout: Layout) -> Files {
 /// Names of the files there are.
 ///
 /// # Errors
-/// As the file system says.
+/// If the directory cannot be listed.
 pub(super) async fn list(disk: &mut impl Disk) -> Result<Vec<String>, DirectoryFault> {
     let names = disk.list().await;
     names.map_err(|fault| DirectoryFault::Disk("the data directory".to_owned(), fault))
@@ -129,10 +129,10 @@ pub(super) async fn perform(
     done.map_err(|fault| DirectoryFault::Disk(name.to_owned(), fault))
 }
 
-/// Lets a file have another content, or its old one after a crash.
+/// Replaces a file's content atomically.
 ///
 /// # Errors
-/// As the file system says.
+/// If a file operation fails.
 pub(super) async fn replace(
     disk: &mut impl Disk,
     name: &str,
@@ -166,7 +166,7 @@ async fn make(disk: &mut impl Disk, opener: &Opener) -> Result<Layout, Directory
 /// Writes the first segment of a shard, with these `frames`.
 ///
 /// # Errors
-/// As the file system says.
+/// If a file operation fails.
 pub(super) async fn write_segment(
     disk: &mut impl Disk,
     layout: Layout,
@@ -190,7 +190,7 @@ pub(super) async fn write_segment(
     Ok(())
 }
 
-/// Removes files of a generation that never counted, and what was to take the place of a file when a crash came.
+/// Removes the files of an uncommitted generation, and temporary files that a crash left.
 pub(super) async fn clean(disk: &mut impl Disk, layout: Layout) -> Result<(), DirectoryFault> {
     for name in list(disk).await? {
         let never_counted =

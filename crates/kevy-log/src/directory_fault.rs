@@ -7,7 +7,7 @@ use super::operation::DiskFault;
 /// Why a directory cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirectoryFault {
-    /// The file system says no.
+    /// An operation on the named file failed.
     #[error("{0}: {1}")]
     Disk(String, DiskFault),
     /// A layout or manifest cannot be read.

@@ -98,7 +98,7 @@ impl DirectoryWriter {
     /// Writes a key, which must not have been written before.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If a file operation fails.
     pub async fn put(
         &mut self,
         disk: &mut impl Disk,
@@ -114,10 +114,10 @@ impl DirectoryWriter {
         shard.write(disk).await
     }
 
-    /// That was all: makes it a data directory.
+    /// Completes the files and writes the layout, which makes the directory valid.
     ///
     /// # Errors
-    /// As the file system says.
+    /// If a file operation fails.
     pub async fn finish(mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
         let mut frames = Bytes::new();
         if self.is_closed {
@@ -177,7 +177,7 @@ mod tests {
     };
 
     #[test]
-    fn keys_come_to_their_shards_and_nothing_counts_before_the_end() {
+    fn keys_go_to_their_shards_and_the_directory_is_valid_only_when_finished() {
         let mut disk = MemoryDisk::default();
         let mut writer = DirectoryWriter::new(3, 1);
         let mut keys = Keyspace::new(7);

@@ -39,7 +39,7 @@ pub struct FileInspection {
     pub behind: Count,
 }
 
-/// So much was read.
+/// A number of frames and of the entries in them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Count {
     /// Frames.
@@ -51,14 +51,15 @@ pub struct Count {
 /// How a file ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FileState {
-    /// As it should.
+    /// The file is intact.
     Whole,
-    /// With bytes that a crash has left behind this offset: the next start keeps them aside and cuts them.
+    /// A crash has left an incomplete write behind this offset: the next start keeps them aside and
+    /// cuts them.
     Torn {
         /// Up to where of the file everything is right.
         offset: u64,
     },
-    /// With a fault that keeps a server from starting.
+    /// The file has a fault that keeps a server from starting.
     Damaged(LoadFault),
     /// It is not there.
     Missing,
@@ -84,7 +85,7 @@ impl FileInspection {
 }
 
 impl Count {
-    /// Adds what stands in another place.
+    /// Adds another count to this one.
     pub fn add(&mut self, other: Self) {
         self.frames += other.frames;
         self.entries += other.entries;
@@ -109,7 +110,7 @@ pub(super) struct FileReader {
     bytes: BytesMut,
     /// Where in the file `bytes` begins.
     offset: u64,
-    /// The rest is of no interest but for its length.
+    /// Decoding has stopped; the rest of the file is read only for its length.
     is_given_up: bool,
     joiner: Joiner,
     found: FileInspection,
@@ -268,7 +269,7 @@ impl FileReader {
         None
     }
 
-    /// All was read: whether that is how the file should end.
+    /// Checks at the end of the file that it is complete.
     fn end(&mut self) {
         if self.is_given_up {
             return;

@@ -11,7 +11,7 @@ const SMALL_BLOCK_BYTES: usize = 64 * 1024;
 const LARGE_BLOCK_BYTES: usize = 576 * 1024;
 /// The longest frame for which a small block is taken.
 const SMALL_FRAME_BYTES: usize = SMALL_BLOCK_BYTES / 4;
-/// The room that an entry finds without asking. A longer one lets the buffer grow.
+/// The space reserved before each entry. A longer entry grows the buffer.
 const USUAL_ENTRY_BYTES: usize = 1024;
 
 /// The next frame of a file.

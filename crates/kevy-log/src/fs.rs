@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// The file that is locked; it holds the owner's pid for people to read.
 pub const LOCK_FILE: &str = "kevy.lock";
-/// More than any pid has.
+/// An upper bound on the digits of a pid.
 const LONGEST_PID: u64 = 20;
 
 /// Linux's `EIO` and `ENODATA` for a bad sector, and `EBADMSG` and `EUCLEAN` for a file system's own checksums.
@@ -27,7 +27,7 @@ pub struct FileDisk {
 struct OpenFile {
     name: String,
     file: File,
-    /// That there is such a file is durable.
+    /// The file's directory entry is durable.
     is_named: bool,
 }
 
@@ -223,7 +223,7 @@ impl DirectoryLock {
     /// Makes `directory` if need be and locks it.
     ///
     /// # Errors
-    /// Another has it, or the system refuses.
+    /// If another process holds the lock, or a file operation fails.
     pub fn take(directory: &Path) -> Result<Self, LockFault> {
         create_durably(directory)?;
         let mut file = File::options()

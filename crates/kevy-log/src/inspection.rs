@@ -27,20 +27,20 @@ pub struct Inspection {
     pub shards: Vec<ShardInspection>,
     /// Transactions that are not carried out at the next start although a log has parts of them, by their runs.
     pub dropped: Vec<(u64, TransactionId)>,
-    /// Of what is not known to be durable only entries up to this epoch count at the next start, if not all do.
+    /// The epoch above which the next start rolls entries back, if it does.
     pub above: Option<u64>,
     /// How many entries do not count because of that, or because they follow writes that another log has lost.
     pub skipped_entries: u64,
-    /// Files that are none of the state, in byte order.
+    /// Files that are not part of the state, in byte order.
     pub leftovers: Vec<(String, Leftover)>,
 }
 
 /// One shard's files.
 #[derive(Clone, Debug)]
 pub struct ShardInspection {
-    /// Whose.
+    /// The shard that owns the files.
     pub shard: ShardId,
-    /// Which files it has, or why nobody knows.
+    /// The shard's manifest, or why it cannot be read.
     pub manifest: Result<Manifest, DirectoryFault>,
     /// The snapshot if there is one, and the segments in order.
     pub files: Vec<FileInspection>,
@@ -53,7 +53,7 @@ pub struct ShardInspection {
     decisions: Vec<(u64, Decision)>,
 }
 
-/// What a file is that is none of the state.
+/// The kind of a file that is not part of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leftover {
     /// A torn tail that an earlier start has cut.
@@ -310,7 +310,7 @@ fn expectations(manifest: Manifest) -> Vec<Expected> {
         .collect()
 }
 
-/// As the loader does it in its first pass.
+/// Adds an entry to the shard's survey, as the loader's first pass does.
 fn note(shard: &mut ShardInspection, header: &SegmentHeader, met: Met<'_>) {
     let in_log = header.kind == FileKind::Log;
     let Some((frame, entry)) = met else {
@@ -332,7 +332,7 @@ fn note(shard: &mut ShardInspection, header: &SegmentHeader, met: Met<'_>) {
     }
 }
 
-/// What was found out just now, not by an earlier start.
+/// The transactions to roll back that no earlier recovery has rolled back.
 fn newly_dropped(judgement: &Judgement, surveys: &[Survey]) -> Vec<(u64, TransactionId)> {
     let known: Vec<(u64, TransactionId)> = surveys
         .iter()

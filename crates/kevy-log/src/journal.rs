@@ -192,7 +192,7 @@ impl Journal {
         self.writer.reserve(bytes);
     }
 
-    /// Looks at an entry that is appended.
+    /// Records an appended entry in the survey of transactions.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);
     }
@@ -217,7 +217,7 @@ impl Journal {
         self.writer.held_bytes()
     }
 
-    /// What is wrong with the disk: while something is, writes are better refused.
+    /// The current disk error. Writes should be refused while there is one.
     pub fn fault(&self) -> Option<&DiskFault> {
         self.fault.as_ref()
     }

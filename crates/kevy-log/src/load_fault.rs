@@ -22,7 +22,7 @@ pub enum LoadReason {
     Header(SegmentFault),
     /// It is another file than its name and the manifest say.
     Misplaced(String),
-    /// What was durable once is damaged.
+    /// Data that was durable is damaged.
     Damaged(FrameFault),
     /// A frame holds what this version does not know.
     Entry(EntryFault),

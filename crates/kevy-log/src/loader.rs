@@ -48,21 +48,21 @@ pub struct Loader {
     survey: Survey,
     /// Transactions that are not to be carried out, by runs: the log says so.
     dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// More of them, as was found out now.
+    /// Further transactions that this recovery rolls back.
     newly_dropped: BTreeMap<u64, BTreeSet<TransactionId>>,
-    /// Of the log before a position only entries up to an epoch count.
+    /// Earlier rollbacks: before each position, entries above its epoch are skipped.
     skipped: Vec<(u64, u64)>,
-    /// As was found out now, of all of it.
+    /// This recovery rolls back all entries above this epoch.
     above: Option<u64>,
     rollbacks: Rollbacks,
     /// Set if a prerequisite was found unmet now.
     ends: Option<Ends>,
-    /// Of any shard's log: then none may begin to write.
+    /// Set if any shard's log has lost durable entries. No shard may then start writing.
     truncation: Option<LoadFault>,
     torn: Option<TornTail>,
     unsynced: unsynced::Unsynced,
     run: u64,
-    /// What the state read so far is as replication counts it.
+    /// The replication position of the state read so far.
     counting: Counting,
     index: Index,
     notes: Notes,
@@ -205,17 +205,18 @@ impl Loader {
         self.torn.as_ref()
     }
 
-    /// Transactions that are not to be carried out, by runs, as was found out now.
+    /// The transactions that this recovery rolls back, by run.
     pub fn newly_dropped(&self) -> &BTreeMap<u64, BTreeSet<TransactionId>> {
         &self.newly_dropped
     }
 
-    /// The last epoch that counts, as was found out now.
+    /// The epoch above which this recovery rolls entries back.
     pub fn above(&self) -> Option<u64> {
         self.above
     }
 
-    /// What the state that was loaded is as replication counts it: unknown if a transaction was dropped from its midst.
+    /// The loaded state's replication position. It is unknown if a transaction in the middle of the
+    /// log was rolled back.
     pub fn replicated(&self) -> Option<&Position> {
         self.counting.position()
     }
@@ -417,7 +418,7 @@ impl Loader {
         read.map_err(|fault| self.fault(self.reader.offset, LoadReason::Entry(fault)))
     }
 
-    /// The file has no more bytes: whether that is how it should end.
+    /// Checks at the end of a file that it is complete, or has only a torn tail.
     fn end_file(&mut self) -> Result<(), LoadFault> {
         let offset = self.reader.offset;
         let is_snapshot = matches!(self.files.get(self.at), Some((_, FileKind::Snapshot)));
@@ -447,7 +448,7 @@ impl Loader {
     }
 }
 
-/// When what an entry says took place.
+/// The epoch in which an entry was committed.
 pub(super) fn epoch_of(frame: &Frame<'_>, entry: &Entry<'_>) -> u64 {
     match entry {
         Entry::Part(part, _) if !part.is_isolated => part.epoch,

@@ -28,7 +28,7 @@ const MANIFEST_TITLE: &str = "kevy shard 1";
 /// How the files of the data directory are to be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Which set of files counts.
+    /// The generation of the current files.
     pub generation: u64,
     /// Over how many shards the keys are placed.
     pub shards: u16,
@@ -37,7 +37,7 @@ pub struct Layout {
 /// Which files make up a shard's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// Whose they are.
+    /// The shard that owns the files.
     pub shard: ShardId,
     /// How many shards there are.
     pub shards: u16,
@@ -52,7 +52,7 @@ pub struct Manifest {
 pub struct SnapshotFile {
     /// Its number.
     pub number: u64,
-    /// What the log before this position did is in it.
+    /// The snapshot includes the log up to this position.
     pub position: u64,
 }
 
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_come_back() {
+    fn layouts_and_manifests_round_trip() {
         let layout = Layout {
             generation: 3,
             shards: 4,
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_well_sealed_but_strange_is_named() {
+    fn unknown_content_with_a_valid_checksum_is_reported() {
         let strange = sealed("kevy shard 2\nshard 0 of 4\n".to_owned());
         let fault = ManifestFault::Title("kevy shard 2".to_owned());
         assert_eq!(strange.parse::<Manifest>(), Err(fault));

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// What a file is called, behind its name, until it is complete and takes the place of the old one.
+/// The suffix of a file until it is complete and replaces the old one.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// The name of the data directory itself.
@@ -50,8 +50,8 @@ pub enum DiskTask {
     Load,
     /// What this node must not forget of elections: its ballot, or outside of the cluster the members' addresses.
     Ballot,
-    /// The same of scopes, or keys of one that is on its way here. Without scopes: an RDB file that is saved, or a step
-    /// in switching the log.
+    /// The stored state of scopes, or the keys of an incoming scope. Without scopes: an RDB file
+    /// that is saved, or a step in switching the log.
     Scopes,
 }
 
@@ -62,12 +62,12 @@ pub enum DiskAction {
     Write {
         /// Where in the file.
         offset: u64,
-        /// What.
+        /// The bytes to write.
         bytes: Bytes,
     },
-    /// Make everything written to it durable, and that there is such a file.
+    /// Make the file's content and its directory entry durable.
     Sync,
-    /// Let it have this content after a crash, or its old one: never a mixture. Durable when it is done.
+    /// Replace the file's content atomically and durably.
     Replace(Bytes),
     /// Cut it to this length, durably.
     Cut {

@@ -7,8 +7,8 @@ use crate::stamp::Stamp;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{Entries, Entry, EntryFault, Item, Piece, encode_frame, push_piece};
 
-/// How many bytes of entries a frame has at most, but for what a piece says of itself: far below what its length could tell, and
-/// what the system writes at once.
+/// The most bytes of entries in a frame, without a piece's header. It is far below the limits of
+/// the length field and of one write.
 pub const FRAME_BYTES: usize = 64 * 1024 * 1024;
 
 /// Hands out the entries of frames that carry `entries`: these, or pieces of at most `most_bytes` of them.
@@ -74,7 +74,7 @@ impl Joiner {
                 continue;
             };
             for item in Entries::of(&self.join(piece).unwrap_or_default()).items() {
-                // A piece of a piece is nothing that anybody takes.
+                // Pieces do not nest, so these items are not joined again.
                 self.hand_out(item?, &mut take)?;
             }
         }
@@ -114,7 +114,7 @@ impl Joiner {
             self.next = 0;
             self.bytes.clear();
         }
-        // What lacks its beginning was never written as a whole.
+        // Ignore a piece whose predecessors are missing: its entry is incomplete.
         if piece.number != self.next {
             return None;
         }
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_put_together() {
+    fn split_entries_are_joined_again() {
         let entries: Vec<u8> = (0..100).collect();
         let whole = std::slice::from_ref(&entries);
         assert_eq!(cut(&entries, 100), whole);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_last_piece_or_the_first_there_is_nothing() {
+    fn an_entry_without_its_first_or_last_piece_is_dropped() {
         let frames = cut(&[7; 100], 30);
         assert_eq!(joined(&frames[..3]), [[0; 0]; 0]);
         assert_eq!(joined(&frames[1..]), [[0; 0]; 0]);

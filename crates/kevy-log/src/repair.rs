@@ -38,11 +38,11 @@ pub struct Cut {
     pub segment: u64,
     /// Up to which byte it stays. Less than a header: it begins anew, empty.
     pub offset: u64,
-    /// Bytes that go.
+    /// The number of bytes that are cut off.
     pub lost_bytes: u64,
     /// What could still be read of them.
     pub lost: Count,
-    /// What earlier starts decided about what stays.
+    /// Earlier rollback decisions that concern the remaining entries.
     decisions: Vec<Decision>,
     /// Where in the log the cut is.
     position: u64,
@@ -72,7 +72,7 @@ pub enum Remedy {
     Whole,
     /// Its log is cut.
     Cut(Cut),
-    /// Nothing can be done without guessing; why.
+    /// The shard cannot be repaired without guessing. Holds the reason.
     Beyond(String),
 }
 
@@ -135,7 +135,7 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
     Remedy::Cut(cut)
 }
 
-/// Why a cut might bring back what must not count.
+/// The message for a cut that could bring back a rolled-back transaction.
 fn undecided(file: &str, run: u64) -> String {
     format!(
         "{file}: truncating it would remove the only record of the transactions that run {run} rolled back, so part of one \
@@ -163,7 +163,7 @@ fn beyond_repair(file: &FileInspection) -> Option<String> {
 }
 
 impl Cut {
-    /// A file goes from `offset` on.
+    /// Adds the part of `file` from `offset` on to what is cut.
     fn add(&mut self, file: &FileInspection, offset: u64, unix_ms: i64) {
         if file.state == FileState::Missing {
             return;

@@ -58,7 +58,7 @@ impl Replayer {
     /// Selects the effect's database and applies it.
     ///
     /// # Errors
-    /// The command's. The keys have then diverged from those of the effect's writer.
+    /// If the command fails. The keys have then diverged from those of the effect's writer.
     #[inline]
     pub fn apply_effect(
         &mut self,

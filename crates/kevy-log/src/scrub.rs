@@ -37,7 +37,7 @@ pub enum ScrubNews {
     Nothing,
     /// All files are intact.
     Passed,
-    /// A file is not: what is wrong with it.
+    /// A file is damaged. Holds the description.
     Damaged(String),
 }
 
@@ -58,7 +58,7 @@ struct Pass {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Layout,
-    /// No snapshot replaces the layout.
+    /// A damaged layout is written again, because no snapshot would replace it.
     RewriteLayout,
     Manifest,
     File(FileKind, u64),
@@ -116,7 +116,8 @@ impl Scrub {
         })
     }
 
-    /// It has ended. The host reports a bad sector as `InvalidData`. There is no `journal` if the log was switched off.
+    /// Takes the result of the pending operation. The host reports a bad sector as `InvalidData`.
+    /// There is no `journal` if the log was switched off.
     pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubNews {
         self.is_busy = false;
         let read_bytes = result.as_ref().map_or(PIECE_BYTES, bytes::Bytes::len);

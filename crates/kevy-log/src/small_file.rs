@@ -57,7 +57,7 @@ impl SmallFile {
         Some(DiskOperation { task, file, action })
     }
 
-    /// It has ended.
+    /// Takes the result of the pending operation. A failed one is retried later.
     pub fn handle(&mut self, result: &DiskResult, now: Instant) -> Option<SmallFileEvent> {
         let (name, action) = self.under_way.take()?;
         let is_read = matches!(action, DiskAction::Read { .. });

@@ -51,7 +51,7 @@ pub struct SnapshotWriter {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Entries come.
+    /// More entries may be added.
     Open,
     /// All entries are there.
     Sealed,
@@ -59,8 +59,8 @@ enum State {
 }
 
 impl SnapshotWriter {
-    /// Begins a snapshot of the state at `header.position`; `runs` is what the log before told about transactions,
-    /// `replicated` what the state is as replication counts it.
+    /// Begins a snapshot of the state at `header.position`; `runs` is what the log before told
+    /// about transactions, `replicated` the state's replication position.
     pub fn new(
         file: Arc<str>,
         header: &SegmentHeader,
@@ -105,7 +105,7 @@ impl SnapshotWriter {
         self.seal_frame();
     }
 
-    /// Adds what rebuilds entries.
+    /// Adds the effects that rebuild keys.
     pub fn push<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         for effect in effects {
             let bytes = effect.iter().map(|word| word.len() + WORD_HEAD_BYTES);
@@ -132,14 +132,14 @@ impl SnapshotWriter {
         }
     }
 
-    /// That was all: so many keys.
+    /// Ends the snapshot with its number of keys.
     pub fn complete(&mut self, keys: u64) {
         self.next_frame.append(|out| push_snapshot_end(out, keys));
         self.seal_frame();
         self.state = State::Sealed;
     }
 
-    /// Whether entries are welcome, or enough of them wait.
+    /// Whether the write queue has room for more entries.
     pub fn wants_entries(&self) -> bool {
         let writing = self.waiting.front().filter(|_| self.is_busy);
         let waiting_bytes = self.waiting_bytes - writing.map_or(0, Bytes::len);
@@ -199,7 +199,7 @@ impl SnapshotWriter {
         Some(action)
     }
 
-    /// What was asked for last has been done.
+    /// Notes that the pending write or sync has succeeded.
     pub fn handle_done(&mut self) {
         self.is_busy = false;
         match self.waiting.pop_front() {

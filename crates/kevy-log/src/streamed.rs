@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
+    fn a_damaged_snapshot_is_reported() {
         let mut frames = SnapshotFrames::default();
         let request = RequestBuffer::from_slices([&b"SET"[..], b"k", b"v"]);
         push_effects(frames.entries(), std::iter::once(request.args()));

@@ -23,8 +23,8 @@ pub struct Survey {
     order: Vec<u64>,
     /// The run that knew everything before it to be settled.
     settled_before: Option<u64>,
-    /// Runs that found out which epoch was the last to count of what was there before, and that epoch. Nothing else was written until
-    /// all shards had made it durable.
+    /// For each run that rolled back, the last epoch that it kept. The run wrote nothing else until
+    /// that decision was durable on all shards.
     skipped: BTreeMap<u64, u64>,
     /// The same for the ends of the logs, if those runs found a prerequisite unmet.
     ends: BTreeMap<u64, Ends>,
@@ -204,7 +204,7 @@ impl Survey {
         self.note_epoch(part.epoch);
     }
 
-    /// Only recovery needs them.
+    /// Frees the prerequisites, which only recovery needs.
     pub(crate) fn forget_prerequisites(&mut self) {
         self.needs = Vec::new();
     }
@@ -225,7 +225,8 @@ impl Survey {
                 }
             }
             Some(ends) => {
-                // What was met is still needed: the other log may lose its unsynced end before that recovery completes.
+                // Prerequisites that were met are still needed: the other log may lose its unsynced
+                // end before that recovery completes.
                 for (shard, needed) in &mut self.needs {
                     *needed = ends
                         .0
@@ -357,7 +358,8 @@ pub fn judge(surveys: &[Survey]) -> Judgement {
         epoch: surveys.iter().map(|s| s.epoch).max().unwrap_or_default(),
         ..Judgement::default()
     };
-    // What one log says was skipped may still stand in another, whose shard did not get to say it: even what was durable everywhere.
+    // A rollback that one shard has logged applies to all, even to durable entries: the others may
+    // have crashed before logging it.
     let decided = surveys.iter().flat_map(|survey| &survey.skipped);
     let open = decided.filter(|(run, _)| !settled.contains(run) && !proven.contains(run));
     judgement.above = open.map(|(_, above)| *above).min();
@@ -451,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_settled_needs_no_proof() {
+    fn a_settled_transaction_is_kept_without_all_its_parts() {
         // Shard 1 was cut after a snapshot: it has only the later part, which says that the earlier one is settled.
         let early = part(id(0, 1), 0, &[0, 1]);
         let late = part(id(0, 9), 2, &[1]);
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_dropped_once_stays_dropped() {
+    fn a_dropped_transaction_stays_dropped() {
         let mut first = survey(5, &[part(id(0, 1), 0, &[0, 1])]);
         let second = first.clone();
         first.begin_run(6);
@@ -497,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_keeps_is_what_was_known() {
+    fn a_snapshot_preserves_the_survey() {
         let mut known = survey(5, &[part(id(0, 3), 2, &[0, 1]), part(id(1, 1), 0, &[1, 0])]);
         known.begin_run(6);
         let dropped = Entry::Dropped {
@@ -522,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_goes_that_may_depend_on_what_is_missing() {
+    fn entries_that_may_depend_on_a_missing_part_are_rolled_back() {
         let (early, torn, late) = (id(0, 1), id(0, 2), id(0, 3));
         let surveys = [
             survey(5, &[loose(early, &[0, 1]), loose(torn, &[0, 1])]),
@@ -535,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_skipped_once_is_missing_from_then_on() {
+    fn a_skipped_part_counts_as_missing_in_later_recoveries() {
         let mut first = survey(5, &[loose(id(0, 1), &[0, 1]), loose(id(0, 2), &[0, 1])]);
         let second = first.clone();
         assert_eq!(judge(&[first.clone(), second.clone()]).above, None);
@@ -546,9 +548,9 @@ mod tests {
 
     /// The first start after a crash skips what came after a torn transaction, and crashes before all shards have written that down.
     #[test]
-    fn what_one_shard_has_skipped_all_skip() {
+    fn a_rollback_logged_by_one_shard_applies_to_all() {
         let (torn, late) = (loose(id(0, 1), &[0, 2]), loose(id(1, 2), &[1, 2]));
-        // That the late one is durable on both does not help it.
+        // The late transaction is rolled back although it is durable on both of its shards.
         let knows = TransactionPart {
             settled_below: 3,
             ..loose(id(1, 3), &[1])
@@ -564,7 +566,7 @@ mod tests {
             surveys[index].note(&Entry::Skipped { above: 10 });
         }
         assert_eq!(judge(&surveys).above, Some(10));
-        // Once all have, it is over: what comes later counts.
+        // Once all shards have logged the rollback, later entries count again.
         surveys[1].begin_run(6);
         surveys[1].note(&Entry::Skipped { above: 10 });
         surveys[1].note(&Entry::EarlierRunsSettled);
@@ -574,7 +576,7 @@ mod tests {
     /// Random transactions, logs cut anywhere behind what was synced: those that every participant kept count, no others;
     /// and little is kept.
     #[test]
-    fn any_cut_is_judged_rightly() {
+    fn only_complete_transactions_survive_random_truncation() {
         for seed in 0..200 {
             let mut rng = Rng::from_seed(seed);
             let mut logs: [Vec<TransactionPart>; 3] = Default::default();

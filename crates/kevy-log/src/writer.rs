@@ -26,10 +26,11 @@ const JOINED_BYTES: u64 = 1024 * 1024;
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// From how many written bytes on a sync is due under any policy. They stay in memory until they are durable.
 const EARLY_SYNC_BYTES: u64 = 2 * 1024 * 1024;
-/// Which part of the time the last sync took `always` waits before the next, for those who were just answered to ask
-/// again. Else clients fall into two groups, each of which waits for the other's sync and then for its own.
+/// Under `always`, the next sync waits for the last one's duration divided by this, so that the
+/// clients just answered can join it. Else clients fall into two groups, each of which waits for
+/// the other's sync and then for its own.
 const REGROUP_PART: u32 = 8;
-/// How long it waits for them at most.
+/// The upper limit of that wait between syncs.
 const REGROUP_DELAY: Duration = Duration::from_micros(500);
 
 /// When what was written is made durable (`appendfsync`).
@@ -52,7 +53,7 @@ pub enum Operation {
         segment: u64,
         /// Where in its file.
         offset: u64,
-        /// What.
+        /// The bytes to write.
         bytes: Bytes,
     },
     /// Make everything written to the file durable; [`LogWriter::handle_synced`] is told the end.
@@ -72,7 +73,7 @@ pub struct LogWriter {
     /// Where in the log the segment begins.
     segment_start: u64,
     next_frame: FrameBuffer,
-    /// When its entries were made, as shards count time together.
+    /// The epoch of the entries in the open frame.
     epoch: u64,
     /// When the first of them came.
     collecting_since: Option<Instant>,
@@ -94,9 +95,9 @@ pub struct LogWriter {
     /// Before that `always` begins no sync.
     sync_after: Instant,
 
-    /// Something is to be made durable whatever the policy says.
+    /// The log must be synced up to here, whatever the policy.
     sync_up_to: u64,
-    /// An operation failed; nothing is tried before.
+    /// When to retry after a failed operation.
     retry_at: Option<Instant>,
     /// No sync has succeeded since one failed. A write to the page cache does not show that the disk works.
     has_failed_sync: bool,
@@ -197,7 +198,8 @@ impl LogWriter {
         let start = self.next_frame.entries().len();
         self.next_frame.append(push);
         if self.next_frame.entries().len() >= self.frame_bytes {
-            // What came before is durable where it was said to be: it must not become part of this one's pieces.
+            // Earlier entries must keep the positions already reported, so they stay out of this
+            // entry's pieces.
             let all = std::mem::take(&mut self.next_frame);
             let (earlier, last) = all.entries().split_at(start);
             self.collecting_since = None;
@@ -238,7 +240,7 @@ impl LogWriter {
         self.segment_start
     }
 
-    /// Lets the next segment begin behind all that was appended; where that is.
+    /// Ends the segment after all appended entries. Returns where the next one begins.
     pub fn roll(&mut self) -> u64 {
         self.seal();
         self.roll_at = Some(self.sealed);
@@ -381,7 +383,7 @@ impl LogWriter {
         }
     }
 
-    /// The write under way has ended, well or not.
+    /// Completes the pending write. `well` says whether it succeeded.
     pub fn handle_written(&mut self, well: bool, now: Instant) {
         let Some((start, end)) = self.writing.take() else {
             return;
@@ -389,14 +391,14 @@ impl LogWriter {
         if !well {
             return self.fail(now);
         }
-        // After a failed sync writing starts anew further in front: then this has to be written once more.
+        // If a failed sync has moved `written` back meanwhile, this write must be repeated.
         if start == self.written {
             self.written = end;
             self.retry_at = None;
         }
     }
 
-    /// The sync under way has ended, well or not.
+    /// Completes the pending sync. `well` says whether it succeeded.
     pub fn handle_synced(&mut self, well: bool, now: Instant) {
         let Some(end) = self.syncing.take() else {
             return;
@@ -413,7 +415,7 @@ impl LogWriter {
         if self.written == self.roll_at.unwrap_or(self.sealed) {
             self.retry_at = None;
         }
-        // A client alone never waits: nothing came after what it was answered.
+        // Delay the next sync only if others have appended meanwhile, so a lone client never waits.
         let took = now.saturating_since(self.last_sync);
         let others_wait = self.end() > end;
         let delay = (took / REGROUP_PART).min(REGROUP_DELAY);
@@ -681,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_tried_again_after_a_while() {
+    fn a_failed_operation_is_retried_after_a_delay() {
         let mut log = writer(SyncPolicy::Always);
         append(&mut log, 1);
         let write = log.poll_operation(at(0)).expect("a write");

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kevy_proto::block_queue::BlockQueue;
 use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
 
-/// What an entry is taken to need beyond its bytes.
+/// The memory that is counted for each entry in addition to its payload.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// Entries with consecutive offsets, up to the newest. Memory is taken as entries come, and the oldest go when there are too
@@ -25,7 +25,7 @@ pub struct Backlog {
 pub struct StoredEntry {
     /// The epoch it was written in.
     pub epoch: Epoch,
-    /// As the log has it.
+    /// The entry, encoded as in the log.
     pub payload: Bytes,
 }
 
@@ -35,16 +35,16 @@ pub enum Missing {
     /// The first of them is no longer kept.
     #[error("the backlog starts at offset {first_kept}")]
     TooOld {
-        /// The oldest that is.
+        /// The offset of the oldest entry that is kept.
         first_kept: u64,
     },
-    /// They have not been written: whoever asks is of another history.
+    /// The offset is beyond the newest entry, so the replica has another history.
     #[error("the offset is beyond the end of the backlog")]
     NotYet,
 }
 
 impl Backlog {
-    /// Nothing is kept, and the next entry follows `last_offset`.
+    /// An empty backlog whose next entry follows `last_offset`.
     pub fn new(limit_bytes: usize, last_offset: u64) -> Self {
         Self {
             entries: BlockQueue::default(),
@@ -55,10 +55,10 @@ impl Backlog {
         }
     }
 
-    /// Keeps the next entry, whose offset is returned, and lets go of as many as must go.
+    /// Appends an entry and returns its offset. Drops the oldest entries to stay within the limit.
     pub fn push(&mut self, epoch: Epoch, payload: Bytes) -> u64 {
         if payload.len() > MAX_ENTRY_BYTES {
-            // It cannot travel, so that nothing before it leads anywhere any more.
+            // The entry is too large to send, so no replica can continue from an earlier one.
             self.clear(self.last_offset + 1);
             return self.last_offset;
         }
@@ -92,7 +92,7 @@ impl Backlog {
         self.shrink();
     }
 
-    /// Whether it holds entries only because of that.
+    /// Whether the backlog exceeds its limit because of the reserve for full syncs.
     pub fn uses_reserve(&self) -> bool {
         self.held_bytes > self.limit_bytes && self.entries.len() > 1
     }
@@ -210,7 +210,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_stays_within_its_bound(limit in 0..3000_usize, lengths in prop::collection::vec(0..500_usize, 1..200)) {
+        fn backlog_stays_within_its_byte_limit(limit in 0..3000_usize, lengths in prop::collection::vec(0..500_usize, 1..200)) {
             let mut backlog = Backlog::new(limit, 0);
             for (at, length) in lengths.iter().enumerate() {
                 prop_assert_eq!(push(&mut backlog, *length), at as u64 + 1);

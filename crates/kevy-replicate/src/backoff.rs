@@ -3,8 +3,8 @@
 use kevy_proto::rng::Rng;
 use std::time::Duration;
 
-/// Waits that double, with half of each left to chance, so that the replicas of a primary that comes back do not all come at
-/// once.
+/// Exponential backoff with jitter, so that the replicas of a restarted primary do not all
+/// reconnect at once.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     min: Duration,
@@ -24,7 +24,7 @@ impl Backoff {
         }
     }
 
-    /// The next wait: between half of what is due and all of it.
+    /// The next delay: a random time between half of the current backoff and all of it.
     #[expect(clippy::should_implement_trait, reason = "there is no last wait")]
     pub fn next(&mut self) -> Duration {
         let doubled = self.min.saturating_mul(1 << self.attempts.min(20));
@@ -35,7 +35,7 @@ impl Backoff {
         half + Duration::from_nanos(chance)
     }
 
-    /// It went well.
+    /// Returns to the shortest delay, after a successful attempt.
     pub fn reset(&mut self) {
         self.attempts = 0;
     }

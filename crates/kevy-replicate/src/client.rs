@@ -51,7 +51,8 @@ const READ_BYTES: usize = 16 * 1024;
 pub struct ConnectOptions {
     /// The reader's name: 1 to 64 visible ASCII characters, different for each reader.
     pub id: String,
-    /// What it has: [`Position::empty`] for nothing. An offset without its history is answered with a snapshot.
+    /// The position that the reader has reached: [`Position::empty`] for nothing. An offset without
+    /// its history is answered with a snapshot.
     pub position: Position,
     /// Which shard of how many it expects, if it cares.
     pub shard: Option<(ShardId, u16)>,
@@ -59,7 +60,7 @@ pub struct ConnectOptions {
     pub handshake_timeout: Duration,
     /// After how much silence the primary is given up. It speaks once a second.
     pub link_timeout: Duration,
-    /// What is refused of the primary.
+    /// Size limits for the primary's messages.
     pub limits: StreamLimits,
 }
 
@@ -91,7 +92,7 @@ impl ConnectOptions {
 pub enum ReplicaEvent {
     /// The next entry.
     Frame(DecodedFrame),
-    /// The reader's state does not lead on from here: a new one follows.
+    /// The stream cannot continue from the reader's position, so a snapshot follows.
     SnapshotBegin {
         /// The last entry that is part of it.
         offset: u64,
@@ -102,10 +103,10 @@ pub enum ReplicaEvent {
     SnapshotEnd {
         /// The last entry that is part of it.
         offset: u64,
-        /// What it was counted by.
+        /// The totals against which the snapshot was verified.
         totals: SnapshotTotals,
     },
-    /// The primary is there.
+    /// A heartbeat of the primary.
     Ping {
         /// The epoch it writes in, if it says so.
         epoch: Option<Epoch>,
@@ -124,7 +125,7 @@ pub struct ReplicaClient {
     /// The last entry that was given out, or is part of the last whole snapshot.
     position: Position,
     loading: Option<(u64, SnapshotDigest)>,
-    /// What is here belongs to the primary's history.
+    /// The reader's state belongs to the primary's history.
     continues: bool,
     acked: Option<u64>,
     acked_at: Instant,
@@ -149,7 +150,7 @@ impl ReplicaClient {
     /// As [`ReplicaClient::connect`], with another limit of time.
     ///
     /// # Errors
-    /// As there.
+    /// If connecting or the handshake fails or times out.
     pub fn connect_with_timeout(
         addr: impl ToSocketAddrs,
         id: &str,
@@ -163,10 +164,10 @@ impl ReplicaClient {
         Self::connect_with(addr, &options)
     }
 
-    /// As [`ReplicaClient::connect`], with everything that can be said.
+    /// As [`ReplicaClient::connect`], with all options.
     ///
     /// # Errors
-    /// As there.
+    /// If connecting or the handshake fails or times out.
     pub fn connect_with(
         addr: impl ToSocketAddrs,
         options: &ConnectOptions,
@@ -304,7 +305,7 @@ impl ReplicaClient {
         }
     }
 
-    /// Says what was dealt with: when it is news and nothing waits to be read, or when a second has passed.
+    /// Acknowledges the current offset if it has changed, or if a second has passed.
     fn acknowledge(&mut self) -> Result<(), ReplicaError> {
         let offset = if self.continues && self.loading.is_none() {
             self.position.offset
@@ -317,7 +318,7 @@ impl ReplicaClient {
         let mut out = BytesMut::new();
         push_ack(&mut out, offset, None);
         match self.stream.write_all(&out) {
-            // What the primary said before it went is still to be read.
+            // The primary has closed the connection, but its last messages must still be read.
             Err(error) if is_end(&error) => {}
             written => written?,
         }
@@ -445,7 +446,7 @@ impl ReplicaClient {
         self.position.offset + 1
     }
 
-    /// What the reader has when it has dealt with everything that it was given: to be kept, and to go on from later.
+    /// The reader's position after all events returned so far. Store it to resume later.
     pub fn position(&self) -> &Position {
         &self.position
     }

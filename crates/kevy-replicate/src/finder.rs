@@ -35,7 +35,7 @@ const ANSWER_LIMITS: StreamLimits = StreamLimits {
     chunk_bytes: 0,
 };
 
-/// What is to be done.
+/// An action that the finder asks its owner to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FinderEffect {
     /// Connect; then [`Finder::handle_connected`] or [`Finder::handle_closed`].
@@ -54,7 +54,7 @@ pub struct Finder {
     upstream: Address,
     /// The epoch in which `upstream` is known to have been the primary.
     epoch: Epoch,
-    /// Whom the first upstream with an id has said to expect. No other group is followed.
+    /// The group named by the first upstream that had a group id. No other group is followed.
     group: Option<Addressee>,
     /// The member that has said at `upstream` that it is the primary.
     name: Option<NodeId>,
@@ -83,7 +83,7 @@ struct Probe {
 struct Candidate {
     address: Address,
     epoch: Epoch,
-    /// It has said itself that it has the lease; else another member has named it.
+    /// The candidate itself reported that it has the lease. Otherwise another member named it.
     leads: bool,
     /// Its name, if it has said so itself.
     name: Option<NodeId>,
@@ -165,7 +165,7 @@ impl Finder {
 
     /// Looks at the sink of the first stream, and does what is due. Once a turn, while that sink follows [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
-        // Whether it names a member changes when the group gets or loses scopes.
+        // The group's identity gains or loses a member name when scopes are added or removed.
         if let Some(found) = sink.upstream_group()
             && self
                 .group
@@ -211,7 +211,7 @@ impl Finder {
     }
 
     fn ask_all(&mut self, now: Instant) {
-        // In a large table each member has its turn at the front.
+        // The number of probes is limited, so rotate to ask every member eventually.
         self.members.rotate_left(1);
         for address in [&self.upstream, &self.given]
             .into_iter()

@@ -6,7 +6,7 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness {
     at: Option<Instant>,
-    /// Once it has this offset, it is as fresh as this time.
+    /// An offset, and the time at which it was the newest. Acknowledging it advances `at`.
     mark: Option<(u64, Instant)>,
 }
 
@@ -24,7 +24,7 @@ impl Freshness {
         }
     }
 
-    /// None if it never had.
+    /// When the replica last had every entry; `None` if it never did.
     pub fn at(&self) -> Option<Instant> {
         self.at
     }

@@ -27,7 +27,7 @@ const NO_SUCH_NAME: [&str; 5] = [
 #[derive(Debug, Default)]
 pub struct Names {
     known: BTreeMap<String, Vec<SocketAddr>>,
-    /// Those that [`resolve`] is looking up.
+    /// The names that [`resolve`] is looking up.
     pending: BTreeSet<String>,
 }
 

@@ -5,19 +5,19 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entries, Entry, Requests, key_of_effect, push_selected_effects};
 use kevy_proto::slot::SlotMap;
 
-/// Whose share of a stream that tells of all keys.
+/// Selects one shard's keys from a stream that carries all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// Whose.
+    /// The selected shard.
     pub shard: ShardId,
-    /// Of how many shards.
+    /// The total number of shards.
     pub shards: u16,
 }
 
 /// The requests of an entry that concern one shard.
 #[derive(Clone, Debug)]
 pub struct OwnRequests {
-    /// As an entry.
+    /// The requests, encoded as one entry.
     entry: Bytes,
 }
 

@@ -113,9 +113,9 @@ proptest! {
     }
 }
 
-/// What the steps are for does happen: continued streams, snapshots, forks, and replicas that fall out.
+/// The random steps must produce continued streams, snapshots, forks, and replicas that fall out.
 #[test]
-fn the_steps_reach_what_they_are_for() {
+fn random_steps_cover_resyncs_forks_and_backlog_overruns() {
     use kevy_replicate::SourceEvent;
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();

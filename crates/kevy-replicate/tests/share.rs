@@ -298,7 +298,7 @@ impl World {
         self.together.is_whole() && self.shards.iter().all(is_whole)
     }
 
-    /// Of no entry some shards have their part and others not.
+    /// Asserts that each entry is applied on all of its shards or on none.
     fn check(&self) {
         let offset = |shard: &usize| {
             self.shards[*shard]
@@ -378,7 +378,7 @@ fn sink(index: usize, position: Option<Position>, seed: u64, now: Instant) -> Si
 }
 
 #[test]
-fn what_is_shown_has_no_half_of_an_entry_and_all_of_it_comes() {
+fn shards_apply_entries_atomically_and_converge() {
     let (mut releases, mut snapshots, mut continued) = (0, 0, 0);
     for seed in 0..300 {
         let mut world = World::new(seed);
@@ -405,6 +405,6 @@ fn what_is_shown_has_no_half_of_an_entry_and_all_of_it_comes() {
         snapshots += world.snapshots;
         continued += world.continued;
     }
-    // So that it tells something.
+    // The test proves little unless each of these cases occurred often.
     assert!(releases > 3000 && snapshots > 300 && continued > 300);
 }

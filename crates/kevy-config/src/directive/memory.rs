@@ -1,4 +1,4 @@
-//! The part of `[server]` about memory: what it may hold, what gives way, what is freed where.
+//! The part of `[server]` about memory: limits, eviction and lazy freeing.
 
 use super::super::MaxmemoryPolicy;
 use super::super::kind::{Field, Kind};

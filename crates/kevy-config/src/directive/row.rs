@@ -89,7 +89,8 @@ impl Row {
         of_directive!(self, |row| matches!(row.kind, Kind::Addresses(_)))
     }
 
-    /// Its enum cannot grow, so one of its values is kept in [`Startup`].
+    /// Whether this is `maxmemory-policy`. Its released enum cannot grow, so newer values are kept
+    /// in [`Startup`].
     fn is_policy(self) -> bool {
         self.name() == "maxmemory-policy"
     }
@@ -110,7 +111,7 @@ impl Row {
         text: &str,
     ) -> Result<(), Invalid> {
         match self.0 {
-            // kevy always logs what needs attention.
+            // Warnings cannot be turned off, so `nothing` means `warning`.
             Part::Settings(row)
                 if row.name == "loglevel" && text.eq_ignore_ascii_case("nothing") =>
             {

@@ -40,7 +40,7 @@ const OPEN_RULES: [&str; 10] = [
     "sanitize-payload",
 ];
 
-/// What was said under Redis's names and is judged once all is read.
+/// Directives under Redis's names that can be checked only after all inputs are read.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     /// The file is a `redis.conf`, so Redis's defaults apply.
@@ -199,7 +199,7 @@ impl Draft {
         self.set_by_name("replication-upstream", &upstream, origin);
     }
 
-    /// Does what Redis would make of all that was said.
+    /// Applies the Redis directives that depend on each other, once all inputs are read.
     pub(super) fn settle_redis_names(&mut self) {
         let said = std::mem::take(&mut self.said);
         self.choose_redis_files(&said);

@@ -92,7 +92,7 @@ fn lines_are_read_as_redis_reads_them() {
 }
 
 #[test]
-fn the_converted_file_gives_the_same() {
+fn a_converted_file_gives_the_same_settings() {
     let first =
         read("bind 127.0.0.1 -::1\ndbfilename 'a \"b\"'\nshutdown-timeout 3\nreplicaof h 1");
     let text = first.to_toml();
@@ -151,7 +151,7 @@ fn directives_without_meaning_give_one_warning() {
 }
 
 #[test]
-fn a_promise_of_protection_refuses_the_start_without_showing_the_secret() {
+fn unsupported_security_directives_refuse_the_start_without_showing_the_secret() {
     for line in [
         "requirepass secret",
         "user default on >secret ~* &* +@all",

@@ -254,7 +254,7 @@ fn accept_shards_must_not_exceed_threads() {
 }
 
 #[test]
-fn a_faulty_setting_is_not_blamed_for_what_it_is_bound_to() {
+fn an_invalid_setting_causes_no_follow_up_faults() {
     let inputs = flags(&[("--threads", "x"), ("--accept-shards", "9")]);
     assert_eq!(faults(&inputs).len(), 1);
 }
@@ -364,7 +364,7 @@ const REPLICATION_FAULTS: [(&str, &str); 12] = [
 ];
 
 #[test]
-fn what_replication_demands_is_said_with_the_line() {
+fn replication_faults_name_their_line() {
     for (text, line) in REPLICATION_FAULTS {
         let text = format!("[replication]\n{text}");
         assert_eq!(
@@ -373,7 +373,7 @@ fn what_replication_demands_is_said_with_the_line() {
             "{text}"
         );
     }
-    // Ports that are not used are nobody's business.
+    // Unused ports are not validated.
     resolved(&file("[server]\nport = 60000"));
     let beside = "[replication]\nrole = 'primary'\nlisten_port_base = 6005";
     assert_eq!(resolved(&file(beside)).replication_port_base(), 6005);

@@ -80,7 +80,7 @@ impl AsideJob {
         Some(DiskOperation { task, file, action })
     }
 
-    /// It has ended. Returns the outcome once there is one.
+    /// Takes the result of the pending operation. Returns the job's outcome once it has finished.
     pub fn handle(
         &mut self,
         result: DiskResult,
@@ -113,7 +113,8 @@ impl AsideJob {
     }
 }
 
-/// The work copes with a missing file, and with an older copy that an operator has changed.
+/// Whether a fault is passed to the job instead of retried: a missing file, or an older copy that
+/// an operator has changed.
 fn is_final(fault: &DiskFault, file: &str, action: &DiskAction) -> bool {
     let is_of_older_copy =
         *action == DiskAction::Remove || (file.ends_with('/') && file != crate::ALL_ENTRIES);

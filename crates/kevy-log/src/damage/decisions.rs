@@ -1,4 +1,4 @@
-//! A cut that takes away what a later start decided about what is left.
+//! Repairs that truncate the record of an earlier rollback.
 
 use super::sample::{FILES, RUN, SHARDS, UNIX_MS, entries_of, header, sample, segment};
 use super::{inspect, load, repair};
@@ -57,7 +57,7 @@ fn flip(disk: &mut MemoryDisk, shard: u16, number: u64, at: usize) {
 }
 
 #[test]
-fn what_was_dropped_stays_dropped() {
+fn rolled_back_transactions_stay_rolled_back_after_a_repair() {
     let whole = load(&decided()).expect("it is whole");
     assert!(whole.contains("0:later") && whole.contains("1:later"));
     assert!(!whole.contains("0:part") && !whole.contains("1:part"));
@@ -79,7 +79,7 @@ fn what_was_dropped_stays_dropped() {
 }
 
 #[test]
-fn without_anybody_who_knows_nothing_is_cut() {
+fn repair_refuses_to_cut_the_only_record_of_a_rollback() {
     let mut disk = decided();
     flip(&mut disk, 0, DECIDED, FIRST_ENTRY);
     flip(&mut disk, 1, DECIDED, FIRST_ENTRY);

@@ -95,7 +95,7 @@ fn check_damage(disk: &MemoryDisk, number: u64, frame: usize, what: &str) {
 }
 
 #[test]
-fn a_whole_directory_is_told_in_numbers() {
+fn inspection_counts_frames_and_entries_of_an_intact_directory() {
     let Sample { disk, .. } = sample();
     let inspection = inspect(&disk);
     assert!(inspection.is_whole() && inspection.dropped.is_empty());
@@ -205,7 +205,7 @@ fn zeros_behind_the_log_are_a_torn_tail() {
 }
 
 #[test]
-fn bytes_that_came_in_between_or_went_missing_are_damage() {
+fn inserted_or_missing_bytes_are_detected() {
     let Sample { disk, starts } = sample();
     for (file, number) in [(first(), 3), (last(), 4)] {
         let at = starts[number as usize - 3][1] + 7;
@@ -331,7 +331,7 @@ fn a_repair_says_what_is_lost_and_keeps_it() {
     let lengths = [first(), last()].map(|name| before.files[&name].len());
     assert_eq!((cut.segment, cut.offset), (3, at as u64));
     assert_eq!(cut.lost_bytes, (lengths[0] - at + lengths[1]) as u64);
-    // Of the damaged frame nobody knows; behind it one, and three of the next segment.
+    // The damaged frame cannot be counted. One frame follows it, and the next segment has three.
     assert_eq!((cut.lost.frames, cut.lost.entries), (4, 5));
     at_once(cut_log(&mut disk, &inspection, &cut, 1)).expect("the disk works");
     let kept = |name: &str| &disk.files[&format!("{name}.damaged-{UNIX_MS}")];

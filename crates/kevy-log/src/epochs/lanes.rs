@@ -36,7 +36,7 @@ pub struct Lanes<N = ()> {
 
 #[derive(Debug, Default)]
 struct Lane<N> {
-    /// By the parity of the epoch.
+    /// The records and notes of the two live epochs, indexed by parity.
     epochs: [(Records, N); 2],
     /// Its bit in `listed` is set.
     is_listed: bool,

@@ -1,4 +1,4 @@
-//! What follows when an operation has ended.
+//! Handles the completion of the journal's disk operations.
 
 use super::backoff::Backoff;
 use super::{Chore, Journal, JournalNews};
@@ -101,7 +101,7 @@ impl Journal {
         }
     }
 
-    /// A manifest counts from now on.
+    /// Switches to a manifest that has become durable.
     fn take_over(&mut self, manifest: Manifest) -> JournalNews {
         let old = std::mem::replace(&mut self.config.manifest, manifest);
         if manifest.segments.1 != old.segments.1 {

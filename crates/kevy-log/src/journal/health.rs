@@ -16,12 +16,12 @@ pub(super) struct Health {
     syncing: Stall,
 }
 
-/// Where something has stood, and since when.
+/// The position at which progress has stopped, and since when.
 #[derive(Debug, Default)]
 struct Stall(Option<(u64, Instant)>);
 
 impl Stall {
-    /// `at`: where it is, if it should move.
+    /// Whether the position `at` has not moved for `limit`. It is `None` while no work is pending.
     fn lasts(&mut self, at: Option<u64>, limit: Duration, now: Instant) -> bool {
         let known = self.0.filter(|(known, _)| Some(*known) == at);
         self.0 = known.or(at.map(|at| (at, now)));
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_standing_still_counts() {
+    fn a_stall_is_reported_only_without_progress() {
         let mut stall = Stall::default();
         let places = [Some(1), Some(1), Some(2), Some(2), Some(2), None, Some(2)];
         let verdicts: Vec<_> = (0..)

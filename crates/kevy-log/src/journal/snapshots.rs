@@ -24,8 +24,8 @@ impl Journal {
             && self.is_open
     }
 
-    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place; `replicated` is what that
-    /// state is as replication counts it.
+    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place;
+    /// `replicated` is that state's replication position.
     pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
         debug_assert!(self.may_begin_snapshot());
         (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
@@ -73,7 +73,7 @@ impl Journal {
             .is_some_and(SnapshotWriter::wants_entries)
     }
 
-    /// Adds what rebuilds entries to the snapshot.
+    /// Adds the effects that rebuild keys to the snapshot.
     pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.push(effects);

@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 /// Why a stream ended.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// The primary said no.
+    /// The primary refused the handshake.
     #[error("the primary refused: {0}")]
     HandshakeRejected(String),
     /// The primary's answer makes no sense.
@@ -26,7 +26,7 @@ pub enum ReplicaError {
         /// The offset that came.
         got: u64,
     },
-    /// Something else came than a primary sends.
+    /// The bytes received are not a valid replication message.
     #[error("the stream cannot be read: {0}")]
     Frame(#[source] WireError),
     /// A message came where it has no place.

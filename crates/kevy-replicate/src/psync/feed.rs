@@ -92,7 +92,7 @@ impl Applicant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Dumping,
-    /// It finds the end of the dump only if nothing follows.
+    /// The replica loads its dump. Nothing is sent, or it would miss the dump's end marker.
     Loading,
     Streaming,
     Away,
@@ -358,7 +358,7 @@ impl Feed {
             "it has fallen too far behind. Raise the class replica of client-output-buffer-limit",
         )?;
         if !replica.knows_field_deadlines && replica.sent < self.field_deadlines_end {
-            // It would refuse the whole transaction, and go on without it.
+            // The replica would refuse the whole transaction, and go on without it.
             return Err("fields of hashes have got deadlines, which it may not know");
         } else if replica.state != State::Dumping && replica.heard_at + TIMEOUT <= now {
             return Err("it has been silent for a minute");
@@ -439,7 +439,7 @@ impl Feed {
         self.connected().next().map(|_| self.appended_at + pause)
     }
 
-    /// Whether no replica could go on with it.
+    /// Whether no replica is connected or could resume this stream.
     pub fn is_unused(&self) -> bool {
         self.replicas.is_empty()
     }

@@ -48,7 +48,7 @@ pub enum Identity {
     StandaloneKevy,
     /// A Redis or a Valkey.
     Redis,
-    /// It does not say.
+    /// The reply does not identify the server.
     Unknown,
 }
 
@@ -138,7 +138,7 @@ impl Greeting {
     }
 }
 
-/// The requests hold the password.
+/// Omits the requests, because they hold the password.
 impl std::fmt::Debug for Greeting {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let steps = self.0.iter().map(|(step, _)| step);

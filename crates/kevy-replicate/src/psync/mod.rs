@@ -84,7 +84,7 @@ pub struct Psync {
     is_identified: bool,
     /// The replica follows a group of kevy servers, so a Redis at the address is a stranger.
     group: Option<Addressee>,
-    /// The input holds no whole work.
+    /// The input holds no complete chunk, request or transaction.
     is_starved: bool,
     is_heartbeat_due: bool,
     input: BytesMut,
@@ -230,7 +230,7 @@ impl Psync {
         }
         (self.heartbeat_at, self.is_heartbeat_due) = (now + HEARTBEAT, true);
         if !self.wants_bytes() || matches!(self.state, State::Installing(_)) {
-            // The silence is this side's doing.
+            // This replica has stopped reading, so the silence does not count as a timeout.
             self.heard_at = now;
         } else if self.heard_at + TIMEOUT <= now {
             self.fail(format!("it was silent for {} s", TIMEOUT.as_secs()), now);
@@ -326,7 +326,7 @@ impl Psync {
         }
     }
 
-    /// The last work is applied.
+    /// Confirms that the owner has applied the work that was handed out last.
     pub fn applied(&mut self) {
         if let (Some(bytes), Some(position)) = (self.handed.take(), &mut self.position) {
             position.bytes = bytes;

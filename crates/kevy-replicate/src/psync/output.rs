@@ -30,9 +30,9 @@ pub enum Effect {
 pub enum Work {
     /// An RDB file begins, which replaces everything.
     SnapshotBegin,
-    /// More of it.
+    /// The next bytes of the RDB file.
     Chunk(Bytes),
-    /// That was all. Nothing follows before [`Psync::installed`].
+    /// The RDB file is complete. Nothing follows before [`Psync::installed`].
     SnapshotEnd,
     /// One request, or those of a transaction.
     Requests(Vec<RequestBuffer>),

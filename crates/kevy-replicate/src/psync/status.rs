@@ -16,9 +16,9 @@ pub struct Offset {
 /// How much of a snapshot is loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// So far.
+    /// The bytes read so far.
     pub read_bytes: u64,
-    /// In all, if the primary has said so.
+    /// The snapshot's size, if the primary announced it.
     pub total_bytes: Option<u64>,
 }
 
@@ -28,13 +28,13 @@ pub struct Progress {
 pub struct Status {
     /// `connect`, `connecting`, `handshake`, `sync` or `connected`, as `ROLE` says.
     pub state: &'static str,
-    /// What is applied.
+    /// The position up to which the stream is applied.
     pub position: Option<Offset>,
     /// Where the primary's former history ended.
     pub former: Option<Offset>,
     /// Bytes of the stream that are received and not applied.
     pub unapplied_bytes: u64,
-    /// Of the snapshot that arrives.
+    /// How much of the incoming snapshot is loaded.
     pub progress: Progress,
     /// How long the primary has said nothing.
     pub last_io: Duration,
@@ -47,7 +47,7 @@ pub struct Status {
 }
 
 impl Psync {
-    /// What is shown.
+    /// The state of the link, for `INFO replication` and `ROLE`.
     pub fn status(&self, now: Instant) -> Status {
         let mut status = Status {
             position: self.position.clone(),
@@ -85,7 +85,8 @@ impl Psync {
         matches!(self.state, State::Streaming(_))
     }
 
-    /// How long ago the last bytes came behind which nothing was left to apply; `None` if that was never so.
+    /// The time since this replica last had applied all that it had received; `None` if it never
+    /// had.
     pub fn staleness(&self, now: Instant) -> Option<Duration> {
         self.fresh_at.map(|at| now.saturating_since(at))
     }

@@ -7,10 +7,10 @@ use kevy_proto::resp::{Decoded, Decoder, Limits, RequestBuffer};
 /// The longest request or transaction: all of it is in memory before it is applied.
 pub const LONGEST_STEP_BYTES: u64 = 4 << 30;
 
-/// What is applied at once.
+/// A request or a transaction, which is applied atomically.
 #[derive(Debug, Default)]
 pub(super) struct Parsed {
-    /// Without those that only concern the link.
+    /// The requests to apply, without those that only control the link.
     pub(super) requests: Vec<RequestBuffer>,
     /// By how much it advances the offset.
     pub(super) bytes: u64,

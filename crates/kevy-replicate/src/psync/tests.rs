@@ -38,7 +38,7 @@ impl Replica {
         replica
     }
 
-    /// One that streams from offset 100.
+    /// A replica that streams from offset 100.
     fn streaming() -> Self {
         let mut replica = Self::new(true, &LOGIN);
         replica.receive(&format!("{OFFERS_TAKEN}+FULLRESYNC {ID} 100\r\n$1\r\nx"), 1);
@@ -173,7 +173,7 @@ fn a_snapshot_that_was_cut_leaves_no_position() {
 }
 
 #[test]
-fn what_is_not_logged_is_not_acknowledged_and_holds_up_a_stop() {
+fn unlogged_writes_are_not_acknowledged_and_delay_a_stop() {
     let Replica { mut psync, .. } = Replica::streaming();
     let stream = encoded(&["SET a 1", "REPLCONF GETACK *"]);
     psync.handle_bytes(LinkId(1), stream.as_bytes(), at(0));
@@ -223,7 +223,7 @@ fn a_stop_hands_out_what_was_received() {
 }
 
 #[test]
-fn a_full_input_stops_reading_and_is_no_silence_of_the_primary() {
+fn full_input_buffer_pauses_reading_without_timing_out() {
     let mut replica = Replica::streaming();
     let request = encoded(&[&format!("SET a {}", "x".repeat(INPUT_BYTES))]);
     replica.receive(&request[..request.len() - 1], INPUT_BYTES);
@@ -240,7 +240,7 @@ fn a_full_input_stops_reading_and_is_no_silence_of_the_primary() {
 }
 
 #[test]
-fn what_no_primary_says_is_named() {
+fn invalid_input_from_the_primary_is_reported() {
     let full = format!("{OFFERS_TAKEN}+FULLRESYNC {ID} 1\r\n");
     for (text, part) in [
         (format!("{OFFERS_TAKEN}+CONTINUE\r\n"), "not asked for"),
@@ -264,7 +264,7 @@ fn what_no_primary_says_is_named() {
 
 proptest! {
     #[test]
-    fn the_pieces_make_no_difference(
+    fn result_does_not_depend_on_how_the_input_is_split(
         text in "(\\*[0-3]\r\n|\\$4\r\n(EXEC|PING|ECHO)\r\n|\\$5\r\nMULTI\r\n|\n|x){0,30}",
         piece in 1..20_usize,
     ) {

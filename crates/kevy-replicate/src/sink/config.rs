@@ -10,9 +10,9 @@ use std::time::Duration;
 pub struct SinkConfig {
     /// The replica's name: 1 to 64 visible ASCII characters, different for each replica.
     pub id: String,
-    /// Which stream of how many the primary is to have this is; `None`: whatever it has.
+    /// The shard whose stream is requested, and the expected shard count. `None` accepts any.
     pub shard: Option<(ShardId, u16)>,
-    /// The stream tells of the keys of all shards here (`single_source`): what of it is taken. `None`: all.
+    /// The keys to take from a stream that carries all shards (`single_source`). `None` takes all.
     pub share: Option<Share>,
     /// Where the replica's clients find it.
     pub port: Option<u16>,
@@ -20,17 +20,17 @@ pub struct SinkConfig {
     pub handshake_timeout: Duration,
     /// After how much silence the primary's connection is given up.
     pub link_timeout: Duration,
-    /// After how long it is given up if heartbeats come and what they promise does not.
+    /// How long heartbeats may announce entries that do not arrive before the link is dropped.
     pub stall_timeout: Duration,
     /// The first wait before connecting again.
     pub reconnect_min: Duration,
-    /// The longest.
+    /// The longest wait before connecting again.
     pub reconnect_max: Duration,
     /// How many bytes of entries may wait to be applied before nothing more is to be read.
     pub held_bytes: usize,
-    /// What is refused of a primary.
+    /// Size limits for the primary's messages.
     pub limits: StreamLimits,
-    /// A mistake on purpose, with the feature `mutations`: handshakes go by offsets alone.
+    /// An injected bug (feature `mutations`): handshakes compare only offsets.
     #[doc(hidden)]
     pub ignores_epochs: bool,
 }

@@ -8,14 +8,14 @@ use kevy_proto::log::EntryFault;
 use kevy_proto::replication::{Epoch, History, StreamFault};
 use std::fmt;
 
-/// What is to be done.
+/// An action that the sink asks its owner to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkEffect {
     /// Connect to the primary's port for this shard; then [`super::Sink::handle_connected`] or [`super::Sink::handle_closed`].
     Connect(LinkId),
     /// Close the connection.
     Disconnect(LinkId),
-    /// The primary continues where this shard is (not `full`), or will send a snapshot. `history` is known better now.
+    /// The primary accepted the handshake. It continues the stream, or sends a snapshot if `full`.
     Attached {
         /// What the primary says of its history.
         history: History,
@@ -30,28 +30,28 @@ pub enum SinkEffect {
     PartVoid(TransactionKey),
     /// Parts that waited are forgotten and will come again, or not: tell [`crate::Together`].
     PartsForgotten,
-    /// Too much waits: tell [`crate::Together`], which will let something go.
+    /// The buffer of held entries is full: tell [`crate::Together`], which will release some.
     Full,
     /// A snapshot comes: prepare a new state beside the old one.
     SnapshotBegin {
         /// The last entry that is part of it.
         offset: u64,
     },
-    /// Its next bytes.
+    /// The next bytes of the snapshot.
     SnapshotChunk(Bytes),
-    /// It is complete and was sent without fault: put it in the place of the old state, rewrite the log, then
-    /// [`super::Sink::installed`]. Nothing else is handed out before that.
+    /// The snapshot is complete and verified: put it in the place of the old state, rewrite the
+    /// log, then [`super::Sink::installed`]. Nothing else is handed out before that.
     SnapshotEnd(Position),
-    /// It will not be completed: drop the new state, the old one stays.
+    /// The snapshot will not be completed: drop the new state, the old one stays.
     SnapshotAbort,
-    /// For the log.
+    /// An event to report in the server's log.
     Report(SinkReport),
 }
 
 /// What went wrong, or is worth knowing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkReport {
-    /// The primary said no.
+    /// The primary refused the handshake.
     Refused(String),
     /// The connection could not be made, or ended.
     Lost,
@@ -59,7 +59,7 @@ pub enum SinkReport {
     Silent,
     /// Heartbeats say that there is more, and nothing comes.
     Stalled,
-    /// The primary says something that no primary says.
+    /// The primary violated the protocol.
     Protocol(StreamFault),
     /// A message came where it has no place.
     OutOfPlace,
@@ -88,7 +88,7 @@ pub enum SinkReport {
     EpochMismatch,
     /// The primary's history is not the one of this state, or has less than is here.
     HistoryMismatch,
-    /// What is here beyond the common offset is of a branch that was left: it goes with the snapshot.
+    /// The entries after the common offset are on an abandoned branch. The snapshot discards them.
     Discarded {
         /// The last common offset.
         common: u64,
@@ -101,11 +101,12 @@ pub enum SinkReport {
     Entry(EntryFault),
     /// Transactions that were applied here are void on the primary.
     AppliedIsVoid(TransactionId),
-    /// The primary found in a crash's wake that some of what it had logged, and sent, does not count.
+    /// After a crash, the primary rolled back entries that it had already sent.
     AppliedIsSkipped,
     /// The owner could not apply what it was handed.
     Doubted,
-    /// Parts of transactions that were to go could not: other shards have lost theirs. They are asked for anew.
+    /// A release of transaction parts was cancelled, because other shards lost theirs. The parts
+    /// are requested again.
     CalledOff,
 }
 

@@ -7,7 +7,7 @@ use kevy_proto::log::{Entries, Entry, EntryFault, Requests};
 use kevy_proto::replication::{Epoch, HistoryId};
 use std::collections::VecDeque;
 
-/// What an entry is taken to need beyond its bytes.
+/// The memory that is counted for each entry in addition to its payload.
 const OVERHEAD_BYTES: usize = 96;
 
 /// An entry that has come.
@@ -17,7 +17,7 @@ pub struct Incoming {
     pub offset: u64,
     /// The epoch it was written in.
     pub epoch: Epoch,
-    /// As the primary's log has it; goes to this node's log as it is.
+    /// The entry as the primary logged it. This node logs it unchanged.
     pub payload: Bytes,
     /// A transaction's part that a later entry declares void: it is logged and counted, but not carried out.
     pub void: bool,
@@ -42,7 +42,7 @@ pub struct TransactionKey {
 /// A part, or a cut, that waits for those of the other shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartNotice {
-    /// Whose part.
+    /// The transaction or cut that the part belongs to.
     pub key: TransactionKey,
     /// Its offset in this shard's stream.
     pub offset: u64,
@@ -50,7 +50,8 @@ pub struct PartNotice {
     pub participants: Vec<ShardId>,
     /// Earlier transactions of the same coordinator are durable at all of their participants.
     pub settled_below: u64,
-    /// Which time this shard's entries were received; see [`super::Sink::release`].
+    /// Distinguishes these entries from copies that were received earlier and dropped; see
+    /// [`super::Sink::release`].
     pub generation: u64,
 }
 
@@ -64,7 +65,7 @@ pub(super) enum Class {
         participants: Vec<ShardId>,
     },
     Dropped(Vec<TransactionId>),
-    /// Some of what came before does not count; which cannot be told here.
+    /// The primary rolled back some earlier entries; the replica cannot tell which.
     Skipped,
 }
 
@@ -82,7 +83,8 @@ impl Class {
             },
             Entry::Dropped { transactions, .. } => Self::Dropped(transactions),
             Entry::Skipped { .. } => Self::Skipped,
-            // A snapshot has messages of its own, and so have positions; an entry travels as a whole.
+            // These kinds are never streamed: snapshots and positions have their own messages, and
+            // entries are not split.
             Entry::Position(_)
             | Entry::Reached(_)
             | Entry::SnapshotBegin(_)
@@ -91,7 +93,7 @@ impl Class {
                 return Err(EntryFault::Malformed);
             }
         };
-        // An entry that travels is one entry of the log.
+        // A payload must hold exactly one log entry.
         match entries.next() {
             None => Ok(class),
             Some(_) => Err(EntryFault::Malformed),
@@ -112,7 +114,7 @@ pub(super) struct Held {
     pub(super) generation: u64,
     /// Parts up to here were promised to a release of several shards: they stay, whatever becomes of the connection.
     promised: Option<u64>,
-    /// That too much waits has been told.
+    /// The owner was told that the buffer is full.
     pub(super) full_reported: bool,
     /// The primary is gone. The cuts that it has sent can be applied until the next connection is due.
     pub(super) is_draining: bool,
@@ -129,7 +131,7 @@ impl Held {
         };
     }
 
-    /// A connection begins.
+    /// Sets whether the stream of a new connection carries cuts.
     pub(super) fn expect_cuts(&mut self, has_cuts: bool) {
         self.released = has_cuts.then(|| self.released_to());
     }
@@ -180,7 +182,7 @@ impl Held {
         self.released.unwrap_or_else(before_part)
     }
 
-    /// Whether an entry waits to be taken, and may be.
+    /// Takes the next entry, if it is released.
     pub(super) fn pop(&mut self) -> Option<Incoming> {
         let released = self.released_to();
         let entry = self.queue.pop_front_if(|entry| entry.offset <= released)?;
@@ -219,7 +221,8 @@ impl Held {
         Some(key)
     }
 
-    /// Forgets what may not be applied yet, and was not promised. Returns whether there was something that others know of.
+    /// Forgets what may not be applied yet, and was not promised. Returns whether there was a part
+    /// that other shards know of.
     pub(super) fn drop_unreleased(&mut self) -> bool {
         let kept = self.released_to().max(self.promised.unwrap_or(0));
         while let Some(entry) = self.queue.pop_back_if(|entry| entry.offset > kept) {

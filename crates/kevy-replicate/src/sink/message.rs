@@ -101,7 +101,7 @@ impl Sink {
         }
     }
 
-    /// Whether the primary is one that streams are taken from.
+    /// Whether the primary's terms are acceptable. If they are not, the link is dropped.
     fn fits(&mut self, terms: &Terms, now: Instant) -> bool {
         let is_outdated = self.aim.catch_up.is_none() && terms.epoch < self.aim.floor;
         if is_outdated {
@@ -133,7 +133,7 @@ impl Sink {
         self.mark = None;
     }
 
-    /// The primary continues. What it says must fit what is here.
+    /// Handles a partial resync, after checking the primary's history against the local position.
     fn handle_continue(&mut self, terms: &Terms, now: Instant) {
         if !self.fits(terms, now) {
             return;
@@ -160,13 +160,13 @@ impl Sink {
         });
     }
 
-    /// What is here is to be replaced. Until that is complete it stays.
+    /// Handles the start of a full sync. The old state stays until the snapshot is complete.
     fn handle_full(&mut self, terms: Terms, now: Instant) {
         if !self.fits(&terms, now) {
             return;
         }
         if self.installing.is_some() {
-            // One after the other: it will be asked for again.
+            // The previous snapshot is still being installed. Reconnect and ask again later.
             return self.lose(SinkReport::OutOfPlace, now);
         }
         if matches!(self.state, State::Loading(_)) {
@@ -198,7 +198,7 @@ impl Sink {
             return;
         };
         if !matches!(self.state, State::Streaming) {
-            // While a snapshot is made there is nothing to see.
+            // No entries arrive while the primary prepares a snapshot, so this is no stall.
             if matches!(self.state, State::AwaitingSnapshot(_)) {
                 self.progress_at = now;
             }
@@ -293,7 +293,7 @@ impl Sink {
         }
     }
 
-    /// An entry that cannot be carried out, today and tomorrow: there is no sense in hurrying.
+    /// Drops the link because of an entry that this version cannot apply.
     fn refuse_entry(&mut self, fault: EntryFault, now: Instant) {
         self.lose(SinkReport::Entry(fault), now);
     }
@@ -325,7 +325,7 @@ impl Sink {
         }
     }
 
-    /// Only a snapshot that came as it was sent takes the place of what is here.
+    /// Verifies a complete snapshot before it may replace the local state.
     fn handle_end(&mut self, offset: u64, totals: SnapshotTotals, now: Instant) {
         let State::Loading(loading) = &self.state else {
             return;

@@ -44,12 +44,12 @@ const ACK_BYTES: usize = 128;
 /// How many parts of transactions may wait for other shards' parts.
 pub const MAX_HELD_PARTS: usize = 4096;
 
-/// From whom a stream is taken.
+/// Which upstreams a sink accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Aim {
-    /// From primaries of this epoch or a higher one.
+    /// The lowest epoch of a primary that is accepted.
     pub floor: Epoch,
-    /// From a voter, since this node was elected in this epoch.
+    /// The epoch in which this node was elected, while it catches up from a voter.
     pub catch_up: Option<Epoch>,
 }
 
@@ -70,11 +70,11 @@ pub struct Sink {
     config: SinkConfig,
     aim: Aim,
     state: State,
-    /// What is applied; unknown if it has to be replaced.
+    /// The applied position; `None` if the state needs a full sync.
     position: Option<Position>,
     /// The position of a snapshot that the owner puts in place.
     installing: Option<Position>,
-    /// The owner has been told to put it in place.
+    /// The owner has been told to install that snapshot.
     end_handed: bool,
     /// The last entry that was given out to be applied.
     handed: u64,
@@ -249,7 +249,7 @@ impl Sink {
         }
     }
 
-    /// Whether everything that was let go has been applied: only then is it known what to ask for.
+    /// Whether all released entries are applied. Only then is the next handshake's offset known.
     fn is_settled(&self) -> bool {
         let applied = self.position.as_ref().map(|position| position.offset);
         self.installing.is_none()
@@ -266,7 +266,7 @@ impl Sink {
 
     fn keep_alive(&mut self, now: Instant) {
         if !self.wants_bytes() || self.installing.is_some() {
-            // It is this side that does not listen, or is busy.
+            // This replica is busy or not reading, so the primary must not time out.
             (self.heard_at, self.progress_at) = (now, now);
         }
         if self.heard_at + self.config.link_timeout <= now {
@@ -330,7 +330,7 @@ impl Sink {
         self.end_link(now);
     }
 
-    /// As [`Sink::lose`]; what is here is not to be trusted or does not fit: it has to be replaced.
+    /// As [`Sink::lose`], and forgets the position to force a full sync.
     fn distrust(&mut self, why: SinkReport, now: Instant) {
         self.lose(why, now);
         self.position = None;
@@ -363,12 +363,12 @@ impl Sink {
         (self.held.full_reported, self.held.is_draining) = (false, false);
     }
 
-    /// From now on streams are taken from such primaries. To be followed by [`Sink::retarget`].
+    /// Sets which upstreams are accepted. To be followed by [`Sink::retarget`].
     pub fn set_aim(&mut self, aim: Aim) {
         self.aim = aim;
     }
 
-    /// From whom streams are taken.
+    /// Which upstreams are accepted.
     pub fn aim(&self) -> Aim {
         self.aim
     }
@@ -387,7 +387,7 @@ impl Sink {
         self.leave(State::Resting { until: now });
     }
 
-    /// Follows nobody any more. What was let go is still given out; then [`Sink::position`] is final.
+    /// Stops replicating. Released entries are still given out; then [`Sink::position`] is final.
     pub fn stop(&mut self) {
         if !matches!(self.state, State::Stopped | State::Resting { .. }) {
             self.effects.push_back(SinkEffect::Disconnect(self.link));
@@ -435,7 +435,7 @@ impl Sink {
         self.effects.push_back(SinkEffect::Report(report));
     }
 
-    /// What was handed out could not be applied, so that the state is not what it should be: it is to be replaced.
+    /// Forces a full sync, because the owner could not apply an entry.
     pub fn doubt(&mut self, now: Instant) {
         self.distrust(SinkReport::Doubted, now);
     }
@@ -452,7 +452,7 @@ impl Sink {
         link == self.link && matches!(self.state, State::Connecting { .. })
     }
 
-    /// What is applied, to be kept with it; nothing if it is of no known history.
+    /// The applied position, to be stored with the data; `None` if its history is unknown.
     pub fn position(&self) -> Option<&Position> {
         self.position.as_ref()
     }

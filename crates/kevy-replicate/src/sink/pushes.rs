@@ -24,11 +24,11 @@ pub(super) struct Pushes {
     dropped: usize,
     /// What the upstream has said last of its cluster, until it is taken.
     pub(super) members: Option<Members>,
-    /// Whom it has said to be on this connection.
+    /// The identity that the upstream announced on this connection.
     group: Option<Addressee>,
-    /// It has said on this connection that it is not the primary, or has no lease.
+    /// The upstream has said on this connection that it is not the primary, or has no lease.
     is_fenced: bool,
-    /// It has said that this connection carries cuts.
+    /// The upstream has said that this connection carries cuts.
     pub(super) is_ordered: bool,
 }
 
@@ -39,7 +39,7 @@ impl Pushes {
 
     fn hold(&mut self, branch: HistoryId, publications: Publications) {
         let bytes = self.bytes + publications.len_bytes();
-        // Not reading would be no remedy: the writes that they wait for may come behind them.
+        // Backpressure could deadlock: the writes that these messages wait for may still be unread.
         if bytes > PUBLICATION_BYTES && !self.publications.is_empty() {
             self.dropped += publications.iter().count();
         } else {
@@ -76,7 +76,7 @@ impl Sink {
         )
     }
 
-    /// Whom the upstream has said to be.
+    /// The identity that the upstream announced.
     pub(crate) fn upstream_group(&self) -> Option<Addressee> {
         self.pushes.group
     }

@@ -28,7 +28,7 @@ pub struct SinkStatus {
 }
 
 impl Sink {
-    /// What is shown.
+    /// The state of the link, for `INFO replication` and `ROLE`.
     pub fn status(&self, now: Instant) -> SinkStatus {
         let state = match &self.state {
             State::Stopped | State::Resting { .. } => "connect",

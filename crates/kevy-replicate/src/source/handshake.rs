@@ -1,4 +1,4 @@
-//! What replicas say, and what becomes of it.
+//! Handles the handshakes and acknowledgements of replicas.
 
 use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::slot::SlotKey;
@@ -28,7 +28,7 @@ impl Source {
     }
 
     fn max_links(&self) -> usize {
-        // Each replica may have one that has not been found dead yet, and a few strangers may come by.
+        // Each replica may still have a dead connection, and a few other clients may connect.
         2 * self.config.max_replicas + 8
     }
 
@@ -133,7 +133,7 @@ impl Source {
         if let Some(Err(text)) = addressee.map(|to| to.check(self.identity)) {
             return self.refuse(link, &text, CloseReason::Refused);
         }
-        // Before the answer: a refusal ends the connection.
+        // Send the members before the answer, because a refusal ends the connection.
         if self
             .links
             .get(&link)

@@ -11,7 +11,7 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::fmt;
 
-/// What a replica's request may measure.
+/// Size limits for a replica's requests.
 const REQUEST_LIMITS: Limits = Limits {
     bulk_bytes: 256,
     arguments: 64,
@@ -26,21 +26,21 @@ pub struct LinkId(pub u64);
 /// Where a connection stands.
 #[derive(Debug)]
 pub(super) enum LinkState {
-    /// It has not said what it wants.
+    /// The replica has not sent its handshake yet.
     Greeting,
-    /// It is to get a snapshot, which has not begun.
+    /// The replica waits for a snapshot to begin.
     Waiting {
-        /// Whether it has been told.
+        /// Whether the full sync was announced to the replica.
         announced: bool,
     },
     /// The owner hands over a snapshot.
     Loading {
         /// The last entry that is part of it.
         offset: u64,
-        /// What of it was handed over.
+        /// The digest of the bytes handed over so far.
         digest: Box<SnapshotDigest>,
     },
-    /// It gets entries as they are written.
+    /// The replica gets entries as they are written.
     Live,
     /// It is about to be closed: nothing it says counts any more.
     Closing,
@@ -51,11 +51,11 @@ pub(super) enum LinkState {
 pub enum CloseReason {
     /// Its handshake was refused; the reason is on its way to it.
     Refused,
-    /// It said something that no replica says.
+    /// The replica violated the protocol.
     Protocol,
-    /// It acknowledged what it was never sent.
+    /// The replica acknowledged what it was never sent.
     FalseAcknowledgement,
-    /// It said nothing for too long.
+    /// The replica timed out.
     Silent,
     /// The same replica has connected again.
     Replaced,
@@ -112,7 +112,7 @@ pub(super) struct Link {
     /// A heartbeat is due; on a connection that takes nothing they do not pile up.
     pub(super) beat_due: bool,
     pub(super) snapshot_attempts: u32,
-    /// From the start of its snapshot until it has caught up: how many bytes that has had.
+    /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
     pub(super) synced_bytes: Option<usize>,
     /// It has said nothing since it fell out of the backlog. It may be hung although its socket takes bytes, so it gets no reserve.
     pub(super) is_suspect: bool,
@@ -120,7 +120,7 @@ pub(super) struct Link {
     pub(super) stalled_beats: u32,
     pub(super) capabilities: Capabilities,
     pub(super) publications: Unsent,
-    /// It is to hear of the members; as with heartbeats, that does not pile up.
+    /// The member list must be sent. A flag, so that updates do not pile up.
     pub(super) members_due: bool,
 }
 
@@ -191,7 +191,7 @@ impl Link {
             LinkState::Waiting { .. } | LinkState::Loading { .. } | LinkState::Live => {
                 self.heard_at + config.link_timeout
             }
-            // Closed once, it needs no other reason.
+            // A link that is already closing needs no timeout.
             LinkState::Closing => Instant::from_nanos(u64::MAX),
         }
     }

@@ -41,9 +41,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-/// How often a primary says that it is there.
+/// How often a primary sends a heartbeat.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
-/// How long a connection may take to say what it wants.
+/// How long a connection may take to send its handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a source needs to know.
@@ -63,7 +63,7 @@ pub struct SourceConfig {
     pub link_timeout: Duration,
     /// The most replicas, gone ones that are remembered included.
     pub max_replicas: usize,
-    /// A mistake on purpose, with the feature `mutations`: handshakes go by offsets alone.
+    /// An injected bug (feature `mutations`): handshakes compare only offsets.
     #[doc(hidden)]
     pub ignores_epochs: bool,
 }
@@ -89,9 +89,9 @@ impl SourceConfig {
 pub enum SourceEvent {
     /// Send what [`Source::poll_transmit`] still gives for it, then close the connection.
     Close {
-        /// Which.
+        /// The connection to close.
         link: LinkId,
-        /// Why.
+        /// Why it is closed.
         reason: CloseReason,
     },
     /// A replica was accepted.
@@ -100,7 +100,7 @@ pub enum SourceEvent {
         link: LinkId,
         /// Its name.
         replica: String,
-        /// What it said it has.
+        /// The offset in its handshake.
         offset: u64,
         /// Whether it continues from there; else it gets a snapshot.
         continues: bool,
@@ -122,7 +122,8 @@ pub enum SourceEvent {
         /// How many entries had not been handed to its connection.
         lag_entries: u64,
     },
-    /// Entries after the snapshot's offset went before the snapshot was over. It is to be begun anew.
+    /// The backlog dropped entries that follow the snapshot before it was sent. It must start
+    /// again.
     SnapshotOutrun {
         /// The connection it was for.
         link: LinkId,
@@ -223,7 +224,7 @@ pub struct Source {
     identity: Option<Addressee>,
     offers_cuts: bool,
     sync_reserve_bytes: Option<usize>,
-    /// Those of the newest branch: at most one for each entry of the backlog.
+    /// The cuts of the newest branch: at most one for each entry of the backlog.
     cuts: VecDeque<CutRange>,
     /// The shard of the view that got the last snapshot; none for the whole stream.
     last_snapshot_view: Option<ShardId>,
@@ -235,7 +236,8 @@ enum Role {
     Leads,
     /// Handshakes are refused: this is a replica, of whom if known.
     Follows { upstream: Option<String> },
-    /// Handshakes are answered of whoever was elected in this epoch and catches up: nothing changes here before it leads.
+    /// The state is frozen. Only the winner of this epoch's election is served, so that it can
+    /// catch up.
     Sealed(Epoch),
 }
 
@@ -274,13 +276,13 @@ impl Source {
         self.close_all(CloseReason::HistoryChanged);
     }
 
-    /// Stops to write: this is a replica now. Its clients' place is at `upstream`.
+    /// Becomes a replica of `upstream`, and closes the connections of its own replicas.
     pub fn follow(&mut self, upstream: Option<String>) {
         self.role = Role::Follows { upstream };
         self.close_all(CloseReason::HistoryChanged);
     }
 
-    /// Nothing changes here for the time being: whoever was elected in `epoch` may fetch what is here.
+    /// Freezes the stream, so that the winner of the election in `epoch` can catch up from it.
     pub fn seal(&mut self, epoch: Epoch) {
         self.role = Role::Sealed(epoch);
         self.close_all(CloseReason::HistoryChanged);
@@ -310,7 +312,8 @@ impl Source {
         self.push(epoch, payload);
     }
 
-    /// The shard's state was replaced, or its history has become known better: what is kept leads to `last_offset`, or it goes.
+    /// Takes a new history. Clears the backlog if the state was `replaced`, or if the backlog does
+    /// not end at `last_offset`.
     pub fn adopt(&mut self, history: History, last_offset: u64, replaced: bool) {
         self.history = history;
         if replaced || last_offset != self.backlog.last_offset() {
@@ -379,7 +382,8 @@ impl Source {
         links.chain(slots).min()
     }
 
-    /// Time has passed: heartbeats, silence, names to forget.
+    /// Sends due heartbeats, closes silent links, and forgets replicas that have been gone too
+    /// long.
     pub fn handle_timeout(&mut self, now: Instant) {
         let mut silent = Vec::new();
         for (id, link) in &mut self.links {

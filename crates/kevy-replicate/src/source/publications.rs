@@ -20,7 +20,7 @@ pub(super) struct Unsent {
 }
 
 impl Unsent {
-    /// Whether there was room.
+    /// Queues a push. Returns false if there is no room.
     fn add(&mut self, after: u64, push: &Bytes) -> bool {
         let has_room = self.pushes.is_empty() || self.bytes + push.len() <= PUBLICATION_BYTES;
         if has_room {

@@ -51,7 +51,7 @@ pub(super) struct Slot {
     pub(super) is_outside: bool,
     /// It cannot apply effects that compute a key from others.
     pub(super) needs_values: bool,
-    /// Its name as one, unless its release does not say it.
+    /// The replica's member name. Earlier releases do not send it.
     pub(super) member: Option<NodeId>,
     full_syncs: u64,
     partial_syncs: u64,
@@ -101,13 +101,13 @@ impl Slot {
         self.gone_at = Some(now);
     }
 
-    /// It fell out of the backlog.
+    /// Counts a full sync for a replica that fell out of the backlog.
     pub(super) fn begin_full_sync(&mut self) {
         self.full_syncs += 1;
         self.freshness.begin_full_sync();
     }
 
-    /// Whether it has more than before.
+    /// Records an acknowledgement. Returns whether the replica has advanced.
     pub(super) fn acknowledge(
         &mut self,
         offset: u64,

@@ -182,7 +182,7 @@ impl Source {
         }
     }
 
-    /// Whoever needs an entry that is no longer kept begins anew.
+    /// Starts a full sync for each replica that needs an entry that is no longer kept.
     pub(super) fn drop_fallen(&mut self) {
         let (first, next_offset) = (self.first_offset(), self.next_offset());
         let mut outrun = Vec::new();

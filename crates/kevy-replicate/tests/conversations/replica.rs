@@ -52,7 +52,7 @@ fn bug_31_a_snapshot_counts_when_it_is_in_place_and_not_before() {
 }
 
 #[test]
-fn bug_32_the_position_changes_with_the_state_and_a_broken_snapshot_changes_nothing() {
+fn an_incomplete_snapshot_changes_neither_state_nor_position() {
     let whole = [FULLSYNC, &snapshot(9, &[b"abc", b"def"])].concat();
     let history = History::begin(B, Epoch(0), 0);
     let old = Position { history, offset: 4 };
@@ -74,7 +74,7 @@ fn bug_32_the_position_changes_with_the_state_and_a_broken_snapshot_changes_noth
 }
 
 #[test]
-fn bug_32_a_snapshot_that_was_damaged_on_its_way_is_not_put_in_place() {
+fn a_snapshot_damaged_in_transit_is_not_installed() {
     let sound = snapshot(9, &[b"abc", b"def"]);
     let damaged = |from: &str, to: &str| String::from_utf8_lossy(&sound).replace(from, to);
     for bytes in [
@@ -93,7 +93,7 @@ fn bug_32_a_snapshot_that_was_damaged_on_its_way_is_not_put_in_place() {
 }
 
 #[test]
-fn bug_34_events_of_a_connection_that_was_left_change_nothing() {
+fn events_of_an_old_connection_are_ignored() {
     let mut sink = streaming(5);
     sink.retarget(NOW);
     assert_eq!(effects_of(&mut sink), [SinkEffect::Disconnect(LinkId(1))]);
@@ -114,7 +114,7 @@ fn bug_34_events_of_a_connection_that_was_left_change_nothing() {
 }
 
 #[test]
-fn bug_34_the_next_connection_waits_until_everything_that_was_let_go_is_applied() {
+fn reconnecting_waits_until_all_released_entries_are_applied() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &effects(6, 0)), NOW);
     let Some(SinkEffect::Apply(given)) = sink.poll_effect() else {
@@ -131,7 +131,7 @@ fn bug_34_the_next_connection_waits_until_everything_that_was_let_go_is_applied(
 }
 
 #[test]
-fn bug_36_a_hostile_primary_makes_a_replica_neither_panic_nor_keep_much() {
+fn a_hostile_primary_causes_no_panic_and_no_unbounded_memory() {
     for bytes in [
         &b"*9999999999\r\n"[..],
         b"$99999999999999999999\r\n",
@@ -151,7 +151,7 @@ fn bug_36_a_hostile_primary_makes_a_replica_neither_panic_nor_keep_much() {
 }
 
 #[test]
-fn bug_38_heartbeats_with_less_in_them_keep_a_link_alive() {
+fn heartbeats_without_optional_fields_keep_a_link_alive() {
     let (mut sink, mut seen) = (streaming(5), Vec::new());
     for second in 1..50 {
         let ping: &[u8] =
@@ -205,7 +205,7 @@ fn gaps_duplicates_and_foreign_epochs_are_not_applied() {
 }
 
 #[test]
-fn an_answer_that_does_not_fit_is_not_believed() {
+fn an_inconsistent_handshake_reply_is_rejected() {
     let history = History::begin(A, Epoch(1), 0);
     for answer in [
         "+ACK 1 4 HISTORY 0000000000000000000000000000000a:1:0\r\n",
@@ -270,7 +270,7 @@ fn parts_wait_for_their_release_and_hold_back_what_follows() {
 
 /// One shard had lost its part when the others were about to apply theirs. They did, and when the primary died the half stayed.
 #[test]
-fn what_is_promised_outlives_its_connection_until_it_is_released_or_called_off() {
+fn promised_parts_survive_a_disconnect_until_released_or_cancelled() {
     let promised = || {
         let mut sink = streaming(5);
         for (offset, number) in [(6, 1), (7, 2)] {
@@ -354,7 +354,7 @@ fn void_parts_are_skipped_and_applied_ones_ask_for_a_snapshot() {
 }
 
 #[test]
-fn too_much_that_waits_stops_reading_and_is_told() {
+fn a_full_buffer_pauses_reading_and_is_reported() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &part(1, &[0, 1])), NOW);
     let mut offset = 7;
@@ -412,7 +412,7 @@ fn a_position_is_written_and_read() {
 }
 
 #[test]
-fn bug_33_a_replica_that_is_being_replaced_acknowledges_nothing() {
+fn a_replica_acknowledges_nothing_during_a_full_sync() {
     let history = History::begin(B, Epoch(0), 0);
     let offset = 95;
     let mut sink = greeting(Some(Position { history, offset }));
@@ -436,7 +436,7 @@ fn bug_33_a_replica_that_is_being_replaced_acknowledges_nothing() {
 }
 
 #[test]
-fn what_a_primary_skips_after_a_crash_asks_for_a_snapshot() {
+fn a_rollback_on_the_primary_forces_a_full_sync() {
     let mut sink = streaming(5);
     let mut out = BytesMut::new();
     push_skipped(&mut out, 17);

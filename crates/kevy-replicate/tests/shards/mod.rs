@@ -478,7 +478,7 @@ proptest! {
 
 /// The steps do lead to what is hard: parts that go alone, releases that come too late, snapshots of single shards.
 #[test]
-fn the_steps_reach_what_they_are_for() {
+fn random_steps_cover_forced_releases_late_releases_and_snapshots() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let (mut forced, mut refused, mut snapshots, mut half_wiped) = (0, 0, 0, 0);

@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// Everything flows until nothing does.
+    /// Exchanges bytes for long enough to drain both directions.
     pub(crate) fn flow(&mut self) {
         for _ in 0..200 {
             self.send();
