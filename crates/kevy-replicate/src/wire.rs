@@ -16,7 +16,7 @@ pub struct DecodedFrame {
     pub offset: u64,
     /// The epoch it was written in, if the frame says so.
     pub epoch: Option<Epoch>,
-    /// As the primary's log has it.
+    /// The entry, encoded as in the primary's log.
     pub payload: Bytes,
 }
 
@@ -28,24 +28,24 @@ pub enum SnapshotMarker {
         /// The last entry that is part of it.
         offset: u64,
     },
-    /// Its next bytes.
+    /// The next bytes of the snapshot.
     Chunk(Bytes),
-    /// It is complete.
+    /// The snapshot is complete.
     End {
         /// The last entry that is part of it.
         offset: u64,
-        /// What all chunks were together.
+        /// The totals over all chunks, for verification.
         totals: SnapshotTotals,
     },
 }
 
-/// Why bytes are not what was looked for.
+/// Why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// They end too early: with more of them it may be one.
+    /// The message is incomplete; more bytes may complete it.
     #[error("the frame is truncated")]
     Truncated,
-    /// They are something else.
+    /// The bytes are not the expected kind of message.
     #[error("the bytes are not a replication frame")]
     BadEnvelope,
     /// A number is malformed.
@@ -54,7 +54,7 @@ pub enum WireError {
     /// An offset is negative.
     #[error("an offset is negative")]
     NegativeOffset,
-    /// The bytes within are too long, none, or not ended as they must.
+    /// The payload is too long, empty or wrongly terminated.
     #[error("the payload is too long, empty, or lacks its terminator")]
     BadPayload,
 }
@@ -70,7 +70,7 @@ impl DecodedFrame {
     }
 }
 
-/// An entry on its way.
+/// Encodes an entry for the stream.
 pub fn encode_frame(offset: u64, epoch: Epoch, payload: &[u8]) -> Vec<u8> {
     written(|out| push_entry(out, offset, epoch, payload))
 }
@@ -99,7 +99,7 @@ fn written(write: impl FnOnce(&mut BytesMut)) -> Vec<u8> {
 /// Reads the entry at the start of `bytes`, and says how long it is there.
 ///
 /// # Errors
-/// Why there is none.
+/// If the bytes are incomplete, malformed or another kind of message.
 pub fn decode_frame(bytes: &[u8]) -> Result<(DecodedFrame, usize), WireError> {
     let (message, length) = message(bytes)?;
     let StreamMessage::Entry(frame) = message else {
@@ -116,7 +116,7 @@ pub fn decode_frame(bytes: &[u8]) -> Result<(DecodedFrame, usize), WireError> {
 /// Reads the part of a snapshot at the start of `bytes`, and says how long it is there.
 ///
 /// # Errors
-/// Why there is none.
+/// If the bytes are incomplete, malformed or another kind of message.
 pub fn decode_snapshot_marker(bytes: &[u8]) -> Result<(SnapshotMarker, usize), WireError> {
     let (message, length) = message(bytes)?;
     let marker = match message {
@@ -154,7 +154,7 @@ mod tests {
     use kevy_proto::replication::SnapshotDigest;
 
     #[test]
-    fn frames_and_markers_come_back_and_are_told_apart() {
+    fn frames_and_markers_round_trip_and_are_distinguished() {
         let bytes = encode_frame(7, Epoch(2), b"payload");
         let (frame, length) = decode_frame(&bytes).expect("a frame");
         assert_eq!((frame.offset, frame.epoch), (7, Some(Epoch(2))));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said() {
+    fn malformed_input_gives_the_matching_error() {
         assert_eq!(decode_frame(b"*2\r\n:1\r\n"), Err(WireError::Truncated));
         assert_eq!(
             decode_frame(b"*2\r\n:-1\r\n"),

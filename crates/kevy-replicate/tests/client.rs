@@ -78,7 +78,7 @@ fn source(entries: u64) -> Source {
 }
 
 #[test]
-fn it_reads_frames_from_the_beginning_and_acknowledges_them() {
+fn client_reads_frames_from_the_beginning_and_acknowledges_them() {
     let server = serve(source(50), Bytes::new());
     let mut client = ReplicaClient::connect(server.addr, "r1", 0).expect("accepted");
     assert_eq!(
@@ -107,7 +107,7 @@ fn it_reads_frames_from_the_beginning_and_acknowledges_them() {
 }
 
 #[test]
-fn it_goes_on_where_it_was() {
+fn client_resumes_from_its_position() {
     let history = History::begin(A, Epoch(3), 0);
     let position = Position {
         history,
@@ -149,7 +149,7 @@ fn an_offset_of_no_history_is_answered_with_a_snapshot() {
     assert!(begun && seen == state && client.expected_offset() == 51);
     drop(client);
     server.serving.join().expect("no panic");
-    // Whoever reads frames only is told.
+    // A client that iterates over frames gets an error instead of the snapshot.
     let server = serve(source(50), state);
     let mut client = ReplicaClient::connect(server.addr, "r1", 20).expect("accepted");
     assert!(matches!(
@@ -161,7 +161,7 @@ fn an_offset_of_no_history_is_answered_with_a_snapshot() {
 }
 
 #[test]
-fn refusals_and_silence_are_told() {
+fn refusals_and_timeouts_are_reported() {
     let mut follower = source(1);
     follower.follow(None);
     let server = serve(follower, Bytes::new());

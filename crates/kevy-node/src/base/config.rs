@@ -10,11 +10,11 @@ use std::sync::Arc;
 /// What a shard is told at its start.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
-    /// Which one it is.
+    /// The shard's number.
     pub id: ShardId,
     /// The settings of the process.
     pub settings: Arc<Settings>,
-    /// Where its hashing and its random choices start.
+    /// The seed of its hash tables and random choices.
     pub seed: u64,
     /// What `INFO` tells about the process.
     pub process: Process,
@@ -22,20 +22,21 @@ pub struct ShardConfig {
     pub now: Now,
     /// Its files; without any it keeps everything in memory only.
     pub journal: Option<JournalConfig>,
-    /// Who it is among replicas.
+    /// The node's identity in replication.
     pub replication: ReplicationConfig,
-    /// Who it is among the members of a cluster that elects its primary.
+    /// Set if the node is a member of a group that elects its primary.
     pub election: Option<MemberConfig>,
     /// What it remembers of scopes, if there are any.
     pub scopes: Option<ScopesConfig>,
 }
 
-/// What a shard is told at its start.
+/// The node's identity and limits in replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationConfig {
     /// This node's name among replicas: 1 to 64 visible ASCII characters, no other node's.
     pub replica_id: String,
-    /// Random, and the same for all shards: the name of what this run writes, should it begin as a primary.
+    /// The id of the branch that this run writes if it starts as a primary. It is random, and the
+    /// same for all shards.
     pub branch: u128,
     /// How many bytes of entries of a shard may wait for other shards; none: as many as is usual. Simulations set less.
     pub held_bytes: Option<usize>,
@@ -44,17 +45,17 @@ pub struct ReplicationConfig {
 /// What a member is told at its start.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberConfig {
-    /// What it remembers ([`read_ballot`](crate::election::read_ballot)).
+    /// The stored ballot ([`read_ballot`](crate::election::read_ballot)).
     pub memory: kevy_elect::Memory,
-    /// The constants: the default, but in simulations.
+    /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_elect::Timing,
-    /// What its election does wrong, so that a simulation can show that it would be found.
+    /// An injected bug, with which a simulation tests its own checks.
     #[doc(hidden)]
     pub mutation: kevy_elect::Mutation,
 }
 
 impl MemberConfig {
-    /// A member that remembers this, with the constants of the service.
+    /// A member with this stored state and the default timing.
     pub fn new(memory: kevy_elect::Memory) -> Self {
         Self {
             memory,
@@ -67,17 +68,17 @@ impl MemberConfig {
 /// What a member with scopes is told at its start.
 #[derive(Clone, Debug)]
 pub struct ScopesConfig {
-    /// What it remembers ([`read_scopes`](crate::scopes::read_scopes)).
+    /// The stored state of the scopes ([`read_scopes`](crate::scopes::read_scopes)).
     pub memory: kevy_scope::Memory,
-    /// The constants: the default, but in simulations.
+    /// The timeouts and intervals. Only simulations change the defaults.
     pub timing: kevy_scope::Timing,
-    /// What it does wrong, so that a simulation can show that it would be found.
+    /// An injected bug, with which a simulation tests its own checks.
     #[doc(hidden)]
     pub mutation: kevy_scope::Mutation,
 }
 
 impl ScopesConfig {
-    /// A member that remembers this, with the constants of the service.
+    /// A member with this stored state and the default timing.
     pub fn new(memory: kevy_scope::Memory) -> Self {
         Self {
             memory,

@@ -18,7 +18,7 @@ impl Slot {
     }
 }
 
-/// Which door a connection came through.
+/// The kind of listener that accepted a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Door {
     /// The main port: every command from every client, never `-MOVED` .
@@ -31,7 +31,8 @@ pub enum Door {
     Replication,
     /// The port where other members of the cluster say what concerns the election of a primary; on shard 0.
     Election,
-    /// None: the shard asked for the connection by [`Transport::connect`](crate::host::Transport::connect), with this number.
+    /// An outgoing connection: the shard asked for it by
+    /// [`Transport::connect`](crate::host::Transport::connect), with this number.
     Upstream(u64),
 }
 
@@ -48,7 +49,7 @@ impl Door {
 /// What is known of a connection when it is accepted or made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The door it came through.
+    /// The kind of listener that accepted the connection.
     pub door: Door,
     /// The other side's address as `CLIENT LIST` shows it (`127.0.0.1:50312`, or the socket's path).
     pub address: String,
@@ -71,10 +72,11 @@ pub(crate) struct Sockets {
     /// The connection that has sent `SHUTDOWN`.
     stopper: Option<Slot>,
     to_close: VecDeque<Slot>,
-    /// Those of them that stay open as links of replicas, each with its new shard.
+    /// The connections of closed sessions that stay open as links of replicas, each with its new
+    /// shard.
     passed: Vec<(Slot, ShardId, Peer)>,
     readable: VecDeque<Slot>,
-    /// The same, to be looked up.
+    /// The slots in `readable`, as a set, so that none is queued twice.
     is_readable: BTreeSet<u32>,
 }
 
@@ -95,7 +97,7 @@ impl Sockets {
         self.passed.push((slot, to, Peer { door, ..peer }));
     }
 
-    /// Where a connection that ends here goes on, if it does.
+    /// The shard that takes over the connection of a closed session, if one does.
     pub(crate) fn take_passed(&mut self, slot: Slot) -> Option<(ShardId, Peer)> {
         let at = self.passed.iter().position(|(of, ..)| *of == slot)?;
         let (_, to, peer) = self.passed.swap_remove(at);

@@ -5,7 +5,7 @@ use super::events::NodeEvent;
 use kevy_proto::ids::ShardId;
 use std::fmt;
 
-/// A mistake in execution. Without the feature `mutations` none has any effect.
+/// A bug that the simulator injects. Without the feature `mutations` none has any effect.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

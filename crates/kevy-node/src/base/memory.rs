@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// A refused Redis asks again every second, so after this time it has stopped to.
+/// A refused Redis asks again every second, so after this time it has given up.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(5);
 
 /// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
@@ -68,7 +68,7 @@ pub(crate) struct SharedGroup {
 /// Whom an outside replica follows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Followed {
-    /// As it is stored.
+    /// The group, as stored in the data directory.
     pub(crate) group: Option<Addressee>,
     /// With the name of the present primary, if that is known.
     pub(crate) addressee: Option<Addressee>,

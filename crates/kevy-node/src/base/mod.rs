@@ -245,7 +245,7 @@ impl Env {
         self.is_stuck = is_stuck;
     }
 
-    /// Whether some shard's disk is full, failing or hung, or a shard is stuck.
+    /// Whether the node is unhealthy: a disk is full, failing or hung, or a shard is stuck.
     pub(crate) fn is_sick(&self) -> bool {
         let disks = &self.group.sick_disks;
         (self.is_stuck || disks.load(Ordering::Relaxed) > 0)
@@ -263,12 +263,13 @@ impl Env {
         }
     }
 
-    /// That member of this node's group, or any; none until the group has an id.
+    /// Names `member` of this node's group, or any member, in handshakes; none until the group has
+    /// an id.
     pub(crate) fn addressee(&self, member: Option<NodeId>) -> Option<Addressee> {
         Some(Addressee::new(*self.group.id.get()?, member))
     }
 
-    /// The same for this node.
+    /// Names this node in handshakes; none until the group has an id.
     pub(crate) fn identity(&self) -> Option<Addressee> {
         self.addressee(Some(self.membership()?.own().id))
     }

@@ -34,7 +34,7 @@ pub struct Process {
     pub startup_bytes: u64,
     /// Changes how much is logged (`CONFIG SET loglevel`).
     pub set_log_level: Option<fn(LogLevel)>,
-    /// Which scripts are slow: one for all shards.
+    /// The registry of slow scripts, which all shards share.
     pub scripts: Arc<ScriptSignals>,
 }
 

@@ -21,36 +21,36 @@ pub struct SlowScript {
     pub elapsed: Duration,
     /// Whether it has carried out a command that writes: it cannot be ended then.
     pub has_written: bool,
-    /// Whether it is to end.
+    /// Whether the script was asked to stop.
     pub is_killed: bool,
 }
 
 /// The slow scripts of a process.
 #[derive(Debug, Default)]
 pub struct ScriptSignals {
-    /// How many there are.
+    /// The number of slow scripts.
     slow: AtomicUsize,
     /// The process is to stop.
     is_stopping: AtomicBool,
     by_shard: Mutex<BTreeMap<ShardId, SlowScript>>,
 }
 
-/// What came of a wish to end scripts.
+/// The outcome of `SCRIPT KILL` or `FUNCTION KILL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kill {
-    /// They will end.
+    /// The slow scripts will stop.
     Done,
-    /// None is slow.
+    /// No script is slow.
     NotBusy,
-    /// One has written.
+    /// A slow script has written, so it cannot be killed.
     Unkillable,
-    /// The one that is slow is not of the kind that was meant.
+    /// The request was for scripts and a function is running, or the reverse.
     OtherKind,
 }
 
 impl ScriptSignals {
     fn scripts(&self) -> MutexGuard<'_, BTreeMap<ShardId, SlowScript>> {
-        // Nothing is ever left half done in there.
+        // A panic cannot leave the map inconsistent, so poisoning is ignored.
         self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -60,7 +60,7 @@ impl ScriptSignals {
         self.slow.load(Ordering::Relaxed) > 0
     }
 
-    /// Says that `shard`'s script is slow, and how it fares; whether it is to end.
+    /// Publishes the state of `shard`'s slow script. Returns whether the script must stop.
     pub(crate) fn report(&self, shard: ShardId, mut script: SlowScript) -> bool {
         let mut scripts = self.scripts();
         let is_killed = scripts.get(&shard).is_some_and(|known| known.is_killed);
@@ -104,7 +104,7 @@ impl ScriptSignals {
         outcome
     }
 
-    /// Ends all, whatever they have done: the process is to stop.
+    /// Kills all slow scripts for a shutdown, even those that have written.
     pub(crate) fn kill_all(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
         for script in self.scripts().values_mut() {
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_that_has_written_is_left_alone() {
+    fn a_script_that_has_written_cannot_be_killed() {
         let signals = ScriptSignals::default();
         let script = SlowScript {
             name: "f".to_owned(),

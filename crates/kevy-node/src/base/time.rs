@@ -25,7 +25,7 @@ pub trait Clock {
 /// Until when this node may acknowledge writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lease {
-    /// It needs no lease.
+    /// The node needs no lease.
     Unlimited,
     Until(Instant),
     Missing,

@@ -183,7 +183,8 @@ impl Clients {
         let Some(blocked) = &session.blocked else {
             return false;
         };
-        // Also if its reply is in the mail: the slot may have a new session by the deadline.
+        // Remove the deadline even if the reply is in the mail: the slot may have a new session by
+        // the deadline.
         self.blocking.remove_deadline(blocked, session.slot);
         let is_cancelled = blocked.cancel(&mut self.leftovers);
         if is_cancelled {
@@ -263,7 +264,7 @@ impl Clients {
         }))
     }
 
-    /// Nobody waits for keys any more: this node no longer writes.
+    /// Unblocks the clients that wait for keys, because this node no longer accepts writes.
     pub(crate) fn unblock_writers(&mut self, env: &mut Env, metrics: &mut Metrics) {
         for slot in self.slots() {
             let blocked = self
@@ -281,7 +282,7 @@ impl Blocked {
         self.waiter = Some(waiter);
     }
 
-    /// False if it has been served already.
+    /// Cancels the wait. Returns false if the client has been served already.
     fn cancel(&self, leftovers: &mut Vec<(ShardId, Leftover)>) -> bool {
         let Some(waiter) = &self.waiter else {
             return true;

@@ -145,7 +145,7 @@ impl Clients {
             return;
         }
 
-        // As in Redis, caches know no databases.
+        // As in Redis, client tracking ignores the database number.
         let key = key.key;
         for (prefix, listeners) in store.tracking.listeners(key) {
             self.broadcasts

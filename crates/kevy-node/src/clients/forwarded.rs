@@ -21,19 +21,20 @@ pub(crate) enum WrittenAt {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Forwarded {
-    /// It has sent `SCOPE NOFORWARD`.
+    /// The session has sent `SCOPE NOFORWARD`.
     pub(crate) is_off: bool,
-    /// It has done so as another member's link. Its requests are passed on only after a move from here.
+    /// The session is another member's link. Its requests are passed on only after a move from
+    /// here.
     pub(crate) is_link: bool,
-    /// Some request of it was forwarded.
+    /// Some request of the session was forwarded.
     pub(crate) has_sent: bool,
     /// The link with requests under way, and how many.
     pub(crate) pending: Option<(Hop, usize)>,
     /// The one request under way may wait for long.
     pub(crate) is_blocking: bool,
-    /// Where it watches keys.
+    /// The link over which the session watches keys.
     pub(crate) watch: Option<Hop>,
-    /// The first of them, which tells whether their scope has gone elsewhere.
+    /// The first watched key. It shows whether the scope has moved to another member.
     pub(crate) watched_key: Vec<u8>,
     written: WrittenAt,
     /// A `WAIT` has covered `written`.

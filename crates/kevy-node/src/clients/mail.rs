@@ -24,7 +24,7 @@ use std::time::Duration;
 /// Something for sessions of one shard.
 #[derive(Debug)]
 pub(crate) enum Mail {
-    /// For the subscribers of the shard, perhaps but for one.
+    /// A message for the shard's subscribers, except for the given session.
     Publication(Publication, Option<Slot>),
     /// For shard 0, which sends it to the replicas.
     Relay(Publication),
@@ -59,7 +59,7 @@ pub(crate) enum Address {
 }
 
 impl Mail {
-    /// By estimate.
+    /// The estimated size of the mail.
     pub(super) fn len_bytes(&self) -> usize {
         let payload = match self {
             Self::Publication(publication, _) | Self::Relay(publication) => {
@@ -104,7 +104,7 @@ pub(super) struct Post {
     delivering: Dependencies,
     /// Sessions that mail has pushed over their output limit. One may be at work, so they are closed later.
     overflowing: Vec<Slot>,
-    /// Of this turn.
+    /// The bytes of mail delivered in this turn.
     delivered_bytes: usize,
 }
 
@@ -133,8 +133,8 @@ impl Clients {
         }
     }
 
-    /// The session is about to change its subscriptions within `EXEC`. Of what that has published so far it gets what it
-    /// listens to now.
+    /// The session is about to change its subscriptions within `EXEC`. Messages that the
+    /// transaction has published so far are delivered by the old subscriptions.
     pub(crate) fn address_own_messages(&mut self, env: &Env, session: &mut Session) {
         session.has_own_mail = true;
         let mut messages = BytesMut::new();
@@ -182,7 +182,7 @@ impl Clients {
             .insert(place, self.letter(Address::Shard(to), mail));
     }
 
-    /// The unit is abandoned: nobody hears of it.
+    /// Drops the mail of an abandoned unit.
     pub(crate) fn discard_mail(&mut self) {
         self.post.outgoing.clear();
         self.blocking.forget_ready();
@@ -254,7 +254,7 @@ impl Clients {
         self.post.delivered_bytes > 0 && stores.backpressure().is_on()
     }
 
-    /// A turn begins: what the last one has delivered was offered to the sockets.
+    /// Stops counting the last turn's mail for backpressure, since it was offered to the sockets.
     #[inline]
     pub(crate) fn make_room_for_mail(&mut self, env: &mut Env, stores: &Stores) {
         if self.post.delivered_bytes == 0 {

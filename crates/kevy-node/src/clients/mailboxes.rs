@@ -21,7 +21,8 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use smallvec::SmallVec;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// With so much mail for one turn of a shard, no shard reads from clients. A turn sends a subscriber no more than its socket takes.
+/// The backpressure limit of a mailbox: above it no shard reads from clients. A turn sends a
+/// subscriber no more than its socket takes.
 pub(super) const MAILBOX_BYTES: usize = 1024 * 1024;
 
 /// The mail of all shards. Backpressure bounds it.
@@ -47,7 +48,7 @@ struct Routes {
 #[derive(Debug, Default)]
 pub(super) struct Mailbox {
     pub(super) mail: Vec<(Mail, Dependencies)>,
-    /// With what was delivered in the present turn.
+    /// The size of the mail, including what was delivered in this turn.
     pub(super) bytes: usize,
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// Sessions are counted in such steps, so that most requests change nothing.
+/// Sessions are counted in steps of this size, so that most requests change nothing.
 const STEP_BYTES: usize = 1024;
 /// A shard evicts its own client unless another's is larger by this part, since the other shard has to be woken.
 const TOLERANCE_PART: usize = 8;
@@ -29,7 +29,7 @@ struct Published {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     bytes: usize,
-    /// Those that may be evicted.
+    /// The sessions that may be evicted, ordered by size.
     by_size: BTreeSet<(usize, u32)>,
     sampled: Buffers,
 }
@@ -60,7 +60,7 @@ impl Session {
             + self.subscribed.memory_bytes()
     }
 
-    /// The same with the session itself, and with the unused room in its buffers.
+    /// As `memory_bytes`, with the session itself, and with the unused room in its buffers.
     fn held_bytes(&self) -> usize {
         size_of::<Self>()
             + self.memory_bytes()
@@ -73,7 +73,8 @@ impl Session {
             + self.replies.spare_bytes()
     }
 
-    /// A backup is produced only as fast as it is read.
+    /// Whether `maxmemory-clients` may close the session. A backup is exempt, because it is
+    /// produced only as fast as it is read.
     pub(super) fn is_evictable(&self) -> bool {
         !(self.client.no_evict || self.sync.is_sending)
     }
@@ -86,7 +87,7 @@ impl Clients {
         env.client_memory_bytes() > 0 && self.recount(env, slot)
     }
 
-    /// After the settings have changed.
+    /// Recounts all sessions after the settings have changed.
     pub(crate) fn count_all_memory(&mut self, env: &Env) {
         if env.client_memory_bytes() > 0 || self.memory.bytes > 0 {
             self.slots()
@@ -143,7 +144,7 @@ impl Clients {
             .max()?;
         match self.memory.by_size.last() {
             Some(&(bytes, slot)) if bytes + bytes / TOLERANCE_PART >= largest => {
-                // One that is at work is counted again when it returns.
+                // A running session is out of the table, and is counted again when it returns.
                 return self.session(Slot(slot)).map(|session| session.slot);
             }
             Some(_) | None if largest > 0 => env.wake(ShardId(shard)),
@@ -152,7 +153,7 @@ impl Clients {
         None
     }
 
-    /// Once a cron.
+    /// Samples the sessions' buffers for `INFO`. The cron calls this.
     pub(crate) fn sample_buffers(&mut self) {
         self.memory.sampled = self.read_buffers();
     }

@@ -164,7 +164,7 @@ impl Session {
     }
 }
 
-/// To the host that port is one more main port.
+/// Whether a client came through the Sentinel port, which the host reports as a main port.
 fn is_at_sentinel_port(env: &Env, peer: &Peer) -> bool {
     let port = env.settings().cluster.sentinel_port;
     let local = peer.local_address.rsplit_once(':');
@@ -342,7 +342,7 @@ impl Clients {
             || (notifications::notifies_of_commands(env) && !self.directory().is_empty())
     }
 
-    /// The session tracks no more. What it has read is forgotten when it is changed.
+    /// Turns tracking off for the session. Stores forget its reads lazily, when the keys change.
     pub(crate) fn stop_tracking(
         &mut self,
         env: &Env,

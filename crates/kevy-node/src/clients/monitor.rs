@@ -1,9 +1,9 @@
 //! `MONITOR`: sessions that see every command of every client of the process
 //! (<https://redis.io/docs/latest/commands/monitor/>).
 //!
-//! The shard that executes a request writes its line; it is mailed to the shards that have monitors. All
-//! shards know which do, so that nothing is written while nobody looks. A monitor that does not keep up is cut
-//! ([`MONITOR_OUTPUT_BYTES`]).
+//! The shard that executes a request writes its line; it is mailed to the shards that have
+//! monitors. All shards know which do, so that nothing is written while there is no monitor. A
+//! monitor that does not keep up is disconnected ([`MONITOR_OUTPUT_BYTES`]).
 
 use super::mail::{Address, Mail};
 use super::session::{Session, State};
@@ -19,7 +19,7 @@ use std::fmt::Write as _;
 /// The most bytes that may wait for a monitor, unless `client-output-buffer-limit` says less of normal clients.
 pub(crate) const MONITOR_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Who looks, on whatever shard.
+/// The `MONITOR` sessions of all shards.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
     /// Sessions of this shard.
@@ -58,7 +58,7 @@ impl Clients {
         }
     }
 
-    /// Whether somebody looks, on whatever shard.
+    /// Whether any shard has a monitor.
     #[inline]
     pub(crate) fn has_monitors(&self) -> bool {
         !self.monitors.by_shard.is_empty()

@@ -24,14 +24,15 @@ pub(super) struct Moving {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
     Moved,
-    /// The host no longer wants that.
+    /// The host no longer wants the session to move.
     Cancelled,
     /// No session of this shard can move at the moment.
     Postponed,
 }
 
 impl Session {
-    /// Whether nothing ties it to its shard for good, as a shard port, a stream or a link to another member does.
+    /// Whether nothing ties the session to its shard for good, as a shard port, a stream or a link
+    /// to another member does.
     fn is_movable(&self) -> bool {
         matches!(self.peer.door, Door::Main | Door::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)

@@ -9,12 +9,12 @@ use super::session::{Session, State};
 use crate::base::Slot;
 use kevy_proto::time::Instant;
 
-/// What waits.
+/// Which requests a pause holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PauseMode {
     /// Requests that write, and those that others hear of (`PUBLISH`).
     Write,
-    /// All.
+    /// All requests.
     All,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Pausing {
     pause: Option<Pause>,
     /// Writes wait for a shutdown, whatever `CLIENT UNPAUSE` says.
     is_for_shutdown: bool,
-    /// The same for a change of primary.
+    /// Writes wait for a change of primary, whatever `CLIENT UNPAUSE` says.
     is_for_failover: bool,
     waiting: Vec<Slot>,
 }
@@ -42,7 +42,7 @@ impl Clients {
         self.pausing.pause.is_some() || self.pausing.is_for_shutdown || self.pausing.is_for_failover
     }
 
-    /// What waits, if a pause is on.
+    /// The mode of the current pause, if there is one.
     pub(crate) fn pause_mode(&self) -> Option<PauseMode> {
         self.pausing
             .pause

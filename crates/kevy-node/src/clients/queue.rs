@@ -13,7 +13,7 @@ pub(crate) struct Queue {
     tainted: bool,
 }
 
-/// One of them.
+/// A command that waits for `EXEC`.
 #[derive(Debug)]
 pub(crate) struct Queued {
     /// What to run, by its number in the command table.
@@ -44,7 +44,7 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, index: usize, args: Args<'_>) {
-        // Of a transaction that will not run nothing needs to be kept.
+        // A tainted transaction will not run, so its commands are not stored.
         if !self.tainted {
             let request = RequestBuffer::from_args(args);
             self.bytes += request.len_bytes() + OVERHEAD_BYTES;

@@ -65,13 +65,13 @@ impl Clients {
         !self.relay.publications.is_empty()
     }
 
-    /// On shard 0: those of them that were published here.
+    /// On shard 0: the waiting publications of this node's own clients.
     pub(crate) fn own_relayed(&self) -> impl Iterator<Item = &Publication> {
         let all = self.relay.publications.iter();
         all.filter(|publication| !publication.is_from_member)
     }
 
-    /// On shard 0: hands them over.
+    /// On shard 0: takes the waiting publications, for replication.
     pub(crate) fn take_relayed(&mut self, stores: &Stores) -> Vec<Publication> {
         let relay = std::mem::take(&mut self.relay);
         stores.backpressure().note(relay.bytes, 0, BACKLOG_BYTES);

@@ -1,4 +1,4 @@
-//! Replies of one connection, in the order of its requests, whatever shards ran them (spec A3).
+//! Replies of one connection, in the order of its requests, whatever shards ran them.
 //!
 //! While nothing is outstanding a reply is written straight into the output. A request that runs elsewhere takes a
 //! number; replies that come after it wait behind it until it is completed.
@@ -277,7 +277,7 @@ impl ReplyOrder {
         })
     }
 
-    /// Lets all output go that does not wait behind such as is held.
+    /// Makes all output sendable, unless earlier output is still held.
     #[inline]
     pub fn let_go(&mut self) {
         if self.held.is_empty() {
@@ -285,7 +285,8 @@ impl ReplyOrder {
         }
     }
 
-    /// Lets output that came since wait until the log is durable up to `position`. Whether this is the first that waits.
+    /// Holds new output until the log is durable up to `position`. Returns whether this is the only
+    /// hold.
     pub fn hold_until(&mut self, position: u64) -> bool {
         let end = self.end();
         let last = self.held.back().map_or(self.free_end, |(end, _)| *end);
@@ -313,7 +314,8 @@ impl ReplyOrder {
         self.waiting_for
     }
 
-    /// The log is durable up to `synced`. Whether output still waits.
+    /// Releases the output that waited for the log up to `synced`. Returns whether any is still
+    /// held.
     pub fn release(&mut self, synced: u64) -> bool {
         while let Some((end, position)) = self.held.front()
             && *position <= synced

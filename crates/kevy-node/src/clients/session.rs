@@ -20,9 +20,9 @@ use std::sync::Arc;
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Session {
-    /// The connection's number for ever.
+    /// The connection's id, which never changes.
     pub id: ConnectionId,
-    /// Its place now.
+    /// The connection's index in its current shard.
     pub slot: Slot,
     /// Where it came from.
     pub peer: Peer,
@@ -34,7 +34,7 @@ pub struct Session {
     pub(crate) selection: Selection,
     /// The request whose reply it waits for, to be measured.
     pub(crate) waits: Option<Box<WaitingRequest>>,
-    /// What it listens to.
+    /// The session's subscriptions.
     pub(crate) subscribed: Subscribed,
     /// What its newest output has to wait for.
     pub(crate) dependencies: Dependencies,
@@ -63,13 +63,13 @@ pub struct Session {
     pub(crate) is_output_closed: bool,
     /// A reply outgrew `client_output_buffer_limit` while it was produced.
     pub(crate) has_overflowed: bool,
-    /// Between requests it is idle; in the middle of one it knows how far it came.
+    /// The request parser, which remembers its progress in an incomplete request.
     pub(crate) decoder: Decoder,
     /// Received, not yet executed.
     pub(crate) input: BytesMut,
-    /// Between `MULTI` and `EXEC`: what waits for it.
+    /// The commands queued since `MULTI`.
     pub(crate) queue: Option<Box<Queue>>,
-    /// What it wants to hear of for its cache, if it tracks.
+    /// The session's `CLIENT TRACKING` state, if tracking is on.
     pub(crate) tracking: Option<Box<Tracking>>,
     /// Its last `EXEC` may have mailed it messages, which precede later replies although it has unsubscribed.
     pub(crate) has_own_mail: bool,
@@ -91,7 +91,7 @@ pub struct Session {
     pub(crate) in_output_list: bool,
     /// Since when its replies are above the soft limit of `client_output_buffer_limit`.
     pub(crate) above_soft_limit_since: Option<Instant>,
-    /// What the transport still has to say about a partial send.
+    /// A send was partial, so the session waits for its socket to become writable.
     pub(crate) awaits_writable: bool,
 }
 
@@ -126,11 +126,11 @@ pub struct Client {
     pub asks: Option<AskingRequest>,
 }
 
-/// What `SELECT` has left.
+/// The database that a session has selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selection {
     pub(crate) database: u32,
-    /// The last one was refused. A client that has ignored this takes `database` for another.
+    /// The last `SELECT` was refused. A client that ignored the error assumes the wrong database.
     pub(crate) is_refused: bool,
 }
 
@@ -138,15 +138,15 @@ pub(crate) struct Selection {
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SyncWish {
-    /// It finds the end of a file by a mark.
+    /// The client accepts a file that ends with an EOF mark.
     pub(crate) knows_mark: bool,
-    /// It wants no stream of changes behind the file.
+    /// The client wants no stream of changes behind the file.
     pub(crate) is_for_backup: bool,
     pub(crate) omits_keys: bool,
     pub(crate) is_for_valkey: bool,
-    /// It takes the file of a member that lacks scopes, if the file says which.
+    /// The client accepts the file of a member that lacks scopes, if the file says which.
     pub(crate) selects_scopes: bool,
-    /// It takes the file of a server that may lack its primary's latest writes.
+    /// The client accepts the file of a server that may lack its primary's latest writes.
     pub(crate) allows_stale: bool,
     pub(crate) is_sending: bool,
     /// It has sent `PSYNC`, and gets the stream of changes.
@@ -158,7 +158,7 @@ pub(crate) struct SyncWish {
     pub(crate) host: Option<Box<str>>,
     /// Whether fields of its hashes can have deadlines, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
-    /// What asking it has found out, if it has not said so.
+    /// The replica's probed version, if its handshake did not tell.
     pub(crate) version: Option<RedisVersion>,
 }
 
@@ -188,13 +188,14 @@ pub(crate) struct WaitingRequest {
 pub enum ReplyMode {
     /// Replies are sent.
     On,
-    /// None are.
+    /// No replies are sent.
     Off,
-    /// The next request's is not (set by `CLIENT REPLY SKIP`, which has no reply itself).
+    /// The next request's reply is not sent (set by `CLIENT REPLY SKIP`, which has no reply
+    /// itself).
     SkipNext,
 }
 
-/// Whether a session goes on.
+/// Whether a session executes requests, or what it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// Executes requests as they come.
@@ -217,7 +218,8 @@ impl Session {
         scopes
     }
 
-    /// Puts requests that it has waited for in vain before its input. False if it has ended meanwhile.
+    /// Returns requests that a batch did not run to the front of the input. False if the session
+    /// has ended meanwhile.
     pub(crate) fn put_back(&mut self, requests: &[u8]) -> bool {
         let waits = self.state == State::Blocked;
         if waits {
@@ -396,7 +398,8 @@ impl Client {
     }
 }
 
-/// The size of a request that asks for lines: its own line counts it, as Redis's does.
+/// The size of a running `CLIENT LIST` or `CLIENT INFO` request. The client's own line counts it,
+/// as in Redis.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AskingRequest {
     pub(crate) request_bytes: usize,

@@ -117,7 +117,7 @@ pub struct Subscriptions {
     channels: Subscribers,
     patterns: Subscribers,
     shard_channels: Subscribers,
-    /// Whom the message at work went to. Empty between uses; kept for its memory.
+    /// The receivers of the current message. Empty between uses; kept to reuse the allocation.
     reached: Vec<Slot>,
 }
 
@@ -127,7 +127,7 @@ impl Subscriptions {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 
-    /// What somebody listens to, sorted.
+    /// The channels or patterns that have subscribers, sorted.
     pub fn names(&self, topic: Topic) -> impl Iterator<Item = &Bytes> {
         self.of(topic).keys()
     }

@@ -39,16 +39,16 @@ pub enum Invalidation {
         /// The keys.
         keys: Vec<(Bytes, Option<ConnectionId>)>,
     },
-    /// For a connection that lets another one of the receiver be told.
+    /// An invalidation that is redirected to a connection of the receiving shard.
     Redirected {
-        /// Whose keys they are.
+        /// The connection that tracks the keys.
         from: ConnectionId,
-        /// Who is told.
+        /// The connection that gets the message.
         to: ConnectionId,
         /// The keys; `None`: all.
         keys: Option<Vec<Bytes>>,
     },
-    /// There is nobody at the other end of a redirection of this connection.
+    /// The target of this connection's `REDIRECT` is gone.
     RedirectionBroken(ConnectionId),
     /// All keys are gone.
     Everything,

@@ -178,7 +178,7 @@ impl FailedSyncs {
         recent.map_or(0, |failures| failures.count)
     }
 
-    /// Whether it is too early for the next one.
+    /// Whether it is too early for the replica's next full sync.
     pub(crate) fn is_pausing(&self, address: &(String, u16), now: Instant) -> bool {
         self.0.get(address).is_some_and(|failures| {
             let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.count - 1));

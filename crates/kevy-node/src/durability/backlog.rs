@@ -90,7 +90,7 @@ impl Durability {
         std::mem::take(&mut self.is_reading_backlog)
     }
 
-    /// An operation that is not the journal's has failed. Superseded segments give way to it too.
+    /// Frees superseded segments if an operation outside the journal has found the disk full.
     pub(crate) fn make_room(&self, fault: &DiskFault) {
         if let Some(mut log) = self.own_log() {
             log.journal.make_room(fault);

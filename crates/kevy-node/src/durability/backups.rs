@@ -28,7 +28,7 @@ pub(super) struct Backup {
     held: Option<Held>,
     /// How much output the session had when it was last seen to read, and when that was.
     last_read: (usize, Instant),
-    /// Counts it among those of the process.
+    /// Counts this backup towards the limit of the process.
     _seat: Arc<()>,
 }
 

@@ -135,7 +135,7 @@ impl Dump {
         let time = (began.saturating_since(self.next_walk) / SHARE_OF_TIME)
             .clamp(TIME_PER_TURN, LONGEST_TIME_PER_TURN);
         let mut rest = Duration::ZERO;
-        // A simulation wants its few keys to take many turns.
+        // A simulation takes one step per turn, so that even a small dump spans many turns.
         for _ in 0..env.large_value_bytes().map_or(STEPS_PER_TURN, |_| 1) {
             if !self.step(env, stores, &mut writer)? {
                 rest = REST;
@@ -165,7 +165,7 @@ impl Dump {
         };
         let may_wait = || !env.config().process.scripts.is_busy();
         if !(stores.try_latch(id) || (may_wait() && stores.wait_for(id))) {
-            // It may be in the middle of a record.
+            // This store may be in the middle of a record, so it must stay first.
             self.unfinished.push_front(id);
             return Ok(false);
         }

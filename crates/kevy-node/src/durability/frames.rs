@@ -1,4 +1,5 @@
-//! From the lanes into the log, and on until replies may tell of it (decision 0021).
+//! Moves commits from the lanes into the log, and tracks when their replies may be sent
+//! (decision 0021).
 //!
 //! Any shard does this, under the log's lock. Each closed epoch becomes one entry, which is atomic on disk and on replicas.
 
@@ -20,21 +21,21 @@ use std::time::Duration;
 
 /// Under `everysec` nothing is acknowledged while a commit of this age is not durable. That bounds what a power loss costs.
 const POWER_LOSS_WINDOW: Duration = Duration::from_secs(2);
-/// Commits within this time count as one for that.
+/// Commits within this interval share one timestamp for `POWER_LOSS_WINDOW`.
 const AGE_RESOLUTION: Duration = Duration::from_millis(50);
 /// How many sets of buffers are kept for the next epochs.
 const SPARE_EPOCHS: usize = 2;
 
-/// What of the log replies cannot tell of yet.
+/// The logged epochs whose replies may not be sent yet.
 #[derive(Debug, Default)]
 pub(super) struct Unsettled {
     /// The last epoch that is in the log.
     logged: u64,
     /// Something was logged without the lanes while this epoch was open, so it has to be closed even if it is empty.
     forced: u64,
-    /// What was logged in that way.
+    /// The changes that were logged without the lanes.
     direct: Changes,
-    /// In order. Backpressure from the log and from replicas bounds them.
+    /// The unsettled epochs, oldest first. Backpressure from the log and from replicas bounds them.
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
@@ -48,7 +49,7 @@ pub(super) struct Unsettled {
 #[derive(Debug)]
 struct LoggedEpoch {
     epoch: u64,
-    /// Where the log ends behind it.
+    /// The log position after this epoch's entry.
     end: u64,
     changes: Changes,
 }
@@ -58,7 +59,7 @@ struct LoggedEpoch {
 struct Changes {
     closed: Closed,
     entries: Vec<Bytes>,
-    /// They concern every key.
+    /// The effects concern every key.
     is_all: bool,
 }
 
@@ -307,7 +308,7 @@ impl Log {
         }
     }
 
-    /// Up to where replies may tell of the log.
+    /// The log position up to which replies may be sent.
     fn settled(&self, env: &Env) -> u64 {
         let is_old =
             |(since, _): &(Instant, u64)| *since + POWER_LOSS_WINDOW <= env.now().monotonic;

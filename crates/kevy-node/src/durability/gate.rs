@@ -1,4 +1,5 @@
-//! Output waits at the gate until what it tells of is in the log, and on enough replicas, as far as that is asked for.
+//! The reply gate holds output until the writes that it reveals are in the log and on enough
+//! replicas, as the settings require.
 
 use super::Durability;
 use crate::base::{Env, Lease, Slot};
@@ -37,7 +38,7 @@ pub(crate) struct Authority {
 enum Verdict {
     Send,
     Wait,
-    /// Nobody knows what will become of what it tells.
+    /// The outcome of the writes is unknown, so the client can get neither a reply nor an error.
     Disconnect,
 }
 
@@ -191,7 +192,7 @@ impl Hold {
         match self.dependencies.view() {
             Some(view) if view < authority.oldest_view => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
-            // Whoever settled it had the lease, but this shard may have stood still since.
+            // The lease was valid when the writes settled, but this shard may have stalled since.
             Some(_) if !authority.lease.holds(env) => {
                 if self.since + env.max_lag() <= env.now().monotonic || authority.is_replica {
                     Verdict::Disconnect

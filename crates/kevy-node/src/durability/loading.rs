@@ -23,7 +23,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often progress is told.
+/// How often the progress of loading is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a shard knows of the start.
@@ -31,7 +31,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Start {
     /// By shard: it knows that the log is open.
     ready: Vec<bool>,
-    /// This shard does.
+    /// This shard knows that the log is open.
     is_open: bool,
 }
 
@@ -74,7 +74,7 @@ enum Step {
     Cut,
     /// The first segment begins.
     Open,
-    /// It becomes durable, up to this position.
+    /// The first segment becomes durable, up to this position.
     SyncOpening(u64),
     Done,
 }
@@ -246,7 +246,8 @@ impl Durability {
                 self.limit_history(env);
             }
             (Ok(_), _) => {}
-            // A copy-on-write file system needs room for that, and a full disk must not prevent a start.
+            // A copy-on-write file system needs room for the rewrite, and a full disk must not
+            // prevent a start.
             (Err(fault), Step::Rewrite) if fault.is_lack_of_room() => {}
             (Err(fault), _) if loading.has_torn_tail() && fault.is_lack_of_room() => {
                 loading.retry_at = env.now().monotonic + RETRY_AFTER;

@@ -41,7 +41,7 @@ pub(crate) struct Log {
     pub(super) follows_clean_shutdown: bool,
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
-    /// What the election was last told of the disk.
+    /// Whether the disk was last reported to the election as unhealthy.
     is_sick: bool,
     /// Its entries are replicated.
     pub(super) is_streamed: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Log {
 #[derive(Debug)]
 pub(crate) struct Appended {
     pub(crate) entry: Bytes,
-    /// Where the log ends behind it.
+    /// The log position after this entry.
     pub(crate) end: u64,
 }
 
@@ -120,7 +120,7 @@ impl Log {
         });
     }
 
-    /// Whether everything is to be durable before it is told (`appendfsync always`).
+    /// Whether writes must be durable before their replies are sent (`appendfsync always`).
     pub(super) fn is_always(&self) -> bool {
         self.fsync == AppendFsync::Always
     }

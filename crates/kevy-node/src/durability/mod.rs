@@ -57,9 +57,9 @@ pub use snapshots::{SaveKind, SaveReport};
 pub(crate) enum Event {
     /// Tell the other shards that the log is open.
     Opened,
-    /// Tell them that this shard knows it, and hold requests until all do.
+    /// Tell the other shards that this one is ready, and hold requests until all are.
     Ready,
-    /// All know it: call [`Durability::finish_loading`].
+    /// All shards are ready: call [`Durability::finish_loading`].
     Loaded,
     Claim(Waiting),
     ReleaseClaim(TransactionId),
@@ -100,14 +100,14 @@ pub(crate) struct Durability {
     shared: Arc<SharedLogs>,
     /// Set until all shards know that the files are loaded.
     start: Option<Start>,
-    /// On shard 0, until then.
+    /// The state of loading, on shard 0 during the start.
     loading: Option<Box<Loading>>,
     has_log: bool,
     /// This is shard 0.
     is_owner: bool,
-    /// It has used the log, and has not looked yet whether that has made an operation due.
+    /// This shard has used the log, and must check whether a disk operation is due.
     is_attending: bool,
-    /// When it has to look again.
+    /// When this shard must poll the log again.
     log_deadline: Option<Instant>,
     /// The changes of its store that it has added to the count of the node.
     counted_changes: u64,

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) struct RedisReplica {
     connection: ConnectionId,
     slot: Slot,
-    /// Of the feed that it follows.
+    /// The generation of the feed that the replica follows.
     generation: u64,
     /// Its address, until it has acknowledged something, which shows that it has loaded its dump.
     unproven: Option<(String, u16)>,
@@ -60,7 +60,8 @@ impl Durability {
         sessions.map(|session| session.slot).collect()
     }
 
-    /// Takes their acknowledgements and sends them more. Once a turn. Returns the sessions that must be closed.
+    /// Takes the acknowledgements of Redis replicas and sends them more. Once a turn. Returns the
+    /// sessions that must be closed.
     pub(crate) fn drive_redis_replicas(
         &mut self,
         env: &mut Env,
@@ -147,7 +148,7 @@ impl RedisReplica {
         }
     }
 
-    /// Returns whether it has got more output.
+    /// Exchanges data with one replica. Returns whether its session has new output.
     fn advance(
         &self,
         env: &mut Env,
@@ -183,7 +184,7 @@ impl RedisReplica {
         if pieces.is_empty() {
             return Ok(false);
         }
-        // As any reply, it tells nothing that a crash or a failover could still undo.
+        // Like any reply, the stream waits until no crash or failover can undo its writes.
         if !stores.watermark().is_settled(open.epoch) {
             session.dependencies.add(open.epoch, None);
         }

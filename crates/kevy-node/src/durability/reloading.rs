@@ -19,10 +19,10 @@ use std::collections::VecDeque;
 /// How often the files are read before the node gives up, because the log goes on growing.
 const TRIES: u32 = 5;
 
-/// Those who want the node to read its files, one for each session that asked; the first is being served.
+/// The pending reloads, one for each session that asked. The first is running.
 pub(crate) type Reloads = VecDeque<Reload>;
 
-/// A wish to read the files.
+/// One client's request to reload the files.
 #[derive(Debug)]
 pub(crate) struct Reload {
     caller: Caller,
@@ -216,7 +216,8 @@ impl Log {
         }
         if is_done {
             reading.is_loading = true;
-            // Whatever this run has logged was carried out; of earlier ones the log says what counts.
+            // Nothing is rolled back: this run's entries were all applied, and earlier rollbacks
+            // are in the log.
             reading.loader.begin_load(&Judgement::default());
         }
         reading.is_busy = false;
@@ -224,7 +225,7 @@ impl Log {
         false
     }
 
-    /// The first reload is over: lets the keys go and tells who asked.
+    /// Ends the running reload: releases the claim on the keys and answers the client.
     pub(crate) fn end_reload(&mut self, result: Result<(), &str>) {
         let Some(reload) = self.reloads.pop_front() else {
             return;

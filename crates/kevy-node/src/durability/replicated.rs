@@ -1,4 +1,5 @@
-//! `min_replicas_to_write`: replies wait until what they tell is on enough replicas, too.
+//! `min_replicas_to_write`: replies wait until the writes that they reveal are on enough replicas,
+//! too.
 //!
 //! A write is refused while there are too few good replicas. One that was carried out and does not get to enough of them in
 //! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
@@ -16,7 +17,7 @@ use std::collections::VecDeque;
 pub(super) struct Replicated {
     /// Where the log ended behind an entry of the stream, and when it was logged; in order.
     waiting: VecDeque<Waiting>,
-    /// Where the log ended behind the last that is.
+    /// The log position after the last entry that is on enough replicas.
     up_to: u64,
     /// How many of the first of `waiting` are abandoned.
     abandoned: usize,
@@ -56,7 +57,8 @@ impl Replicated {
         }
     }
 
-    /// Enough replicas have all entries up to `offset`, and the log up to `end` may be told of.
+    /// Settles the entries up to `offset`, which enough replicas have, but not beyond log position
+    /// `end`.
     fn settle(&mut self, offset: u64, end: u64) {
         self.settle_while(|waiting| waiting.offset <= offset && waiting.end <= end);
     }
@@ -102,9 +104,11 @@ impl Log {
         acknowledged: impl Fn(usize, bool) -> u64,
     ) -> bool {
         let wanted = env.settings().replication.min_replicas_to_write as usize;
-        // As durable on replicas as it is here: a crash of one of them must not undo what was acknowledged.
+        // Under `always` replicas must sync too, so that a crash of one cannot undo an acknowledged
+        // write.
         let durably = self.is_always();
-        // The lease is looked at when a reply leaves, which is after the disk.
+        // The lease must be checked after the disk write, so only entries that are safe on disk
+        // settle.
         let synced = if env.elects() || env.has_scopes() {
             self.safe()
         } else {
@@ -113,7 +117,7 @@ impl Log {
         let Some(replicated) = &mut self.replicated else {
             return false;
         };
-        // Without a lease another primary may have been elected: it is not said that anything is done.
+        // Without a lease another primary may have been elected, so nothing is acknowledged.
         match (wanted, feeds) {
             _ if !lease.holds(env) => replicated.settle(0, synced),
             (0, _) => replicated.settle(u64::MAX, synced),
@@ -161,7 +165,7 @@ impl Log {
         }
     }
 
-    /// What waits will not be acknowledged: whoever waits for it is disconnected.
+    /// Abandons the writes that wait for replicas. Their clients are disconnected.
     pub(crate) fn abandon_unreplicated(&mut self, env: &mut Env, stores: &Stores) {
         let epoch = self.unsettled.logged();
         let replicated = self.replicated.as_mut();

@@ -47,7 +47,7 @@ pub struct Listing {
     pub generation: Option<u64>,
 }
 
-/// Written by shard 0, but for the setting.
+/// The shared state of RDB saves, which shard 0 maintains.
 #[derive(Debug)]
 pub(crate) struct Saving {
     pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,

@@ -85,12 +85,12 @@ impl Durability {
         self.scrubbing.scrub.poll(&log.journal)
     }
 
-    /// Whether such an operation is under way.
+    /// Whether a disk operation of the scrub is under way.
     pub(crate) fn is_scrubbing(&self) -> bool {
         self.scrubbing.is_busy()
     }
 
-    /// It has ended.
+    /// Takes the result of the scrub's disk operation.
     pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
         let mut log = self.shared.log.lock();

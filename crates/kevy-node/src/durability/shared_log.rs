@@ -142,13 +142,13 @@ impl Durability {
         self.lock_count.take()
     }
 
-    /// The same on shard 0 alone, which does all that is not writing frames.
+    /// Locks the log on shard 0, which does all work but writing frames. `None` on other shards.
     #[inline]
     pub(crate) fn own_log(&self) -> Option<LogGuard<'_>> {
         (self.is_owner && self.has_log).then(|| self.log())?
     }
 
-    /// Whether everything is to be durable before it is told (`appendfsync always`).
+    /// Whether writes must be durable before their replies are sent (`appendfsync always`).
     #[inline]
     pub(super) fn is_always(&self) -> bool {
         self.shared.log.has(IS_ALWAYS)
@@ -172,7 +172,7 @@ impl Durability {
         self.shared.log.has(IS_SAVING)
     }
 
-    /// The same, or somebody wants the files to be read again.
+    /// Whether a snapshot or a reload is under way or requested.
     #[inline]
     pub(crate) fn has_work_on_files(&self) -> bool {
         self.shared.log.has(IS_SAVING | IS_RELOADING)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How much longer a shutdown waits for a disk that fails than for clients.
 const LOG_GRACE: Duration = Duration::from_secs(5);
-/// The end of that time, which is long enough for one more attempt.
+/// The last part of `LOG_GRACE`, which is long enough for one more attempt.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
 
 /// Why a snapshot is taken.
@@ -30,15 +30,15 @@ pub enum SaveKind {
 #[derive(Debug)]
 pub(crate) struct SnapshotControl {
     wanted: Option<SaveKind>,
-    /// Why the one under way is taken, and since when.
+    /// Why the snapshot under way is taken, and since when.
     running: Option<(SaveKind, Instant)>,
-    /// Who is to be told when the one that is wanted or under way has ended.
+    /// The clients to answer when the requested or running snapshot has ended.
     callers: Vec<Caller>,
     pub(super) report: SaveReport,
     failed_rewrites: u64,
-    /// Changes that had been counted when the last one began.
+    /// Changes that had been counted when the last snapshot began.
     changes_before: u64,
-    /// The same for the last one that succeeded.
+    /// The changes that the last successful snapshot holds.
     changes_saved: u64,
     walk: Option<Walk>,
 }
@@ -51,21 +51,21 @@ pub struct SaveReport {
     pub last_save_seconds: i64,
     /// Snapshots completed.
     pub saves: u64,
-    /// Of them those that were to make the log shorter.
+    /// The number of completed log rewrites.
     pub rewrites: u64,
-    /// Whether the last one failed.
+    /// Whether the last snapshot failed.
     pub last_save_failed: bool,
-    /// Whether the last that was to make the log shorter failed.
+    /// Whether the last log rewrite failed.
     pub last_rewrite_failed: bool,
-    /// How long the last one took.
+    /// How long the last snapshot took.
     pub last_save_took: Option<Duration>,
-    /// How long the last one took that was to make the log shorter.
+    /// How long the last log rewrite took.
     pub last_rewrite_took: Option<Duration>,
-    /// Changes that the last complete one does not hold.
+    /// Changes that the last complete snapshot does not hold.
     pub changes_since: u64,
-    /// The one under way, and for how long it has been.
+    /// The kind of the running snapshot, and its duration so far.
     pub running: Option<(SaveKind, Duration)>,
-    /// Whether one is to begin.
+    /// Whether a snapshot is scheduled.
     pub is_scheduled: bool,
     /// Size of the log since the last snapshot, in bytes.
     pub log_bytes: u64,
@@ -94,7 +94,7 @@ impl SnapshotControl {
         }
     }
 
-    /// Whether one is under way or about to be.
+    /// Whether a snapshot is running or requested.
     pub(crate) fn is_active(&self) -> bool {
         self.wanted.is_some() || self.running.is_some()
     }
@@ -146,8 +146,8 @@ impl Log {
         Some(kind)
     }
 
-    /// Begins to write what `walk` brings: the state behind the log's end, after so many `changes`. `position` is what that state is
-    /// as replication counts it.
+    /// Begins to write what `walk` brings: the state behind the log's end, after so many `changes`.
+    /// `position` is that state's replication position.
     pub(crate) fn begin_saving(
         &mut self,
         env: &Env,
@@ -175,7 +175,7 @@ impl Log {
         self.snapshots.running.is_some()
     }
 
-    /// The keys are replaced: a file of the old ones is of no use.
+    /// Restarts a running snapshot, because the keys that it holds were replaced.
     pub(crate) fn abandon_saving(&mut self) {
         if self.journal.has_snapshot() {
             self.begin_snapshot_anew();
@@ -209,8 +209,8 @@ impl Log {
         }
     }
 
-    /// All keys were removed: the snapshot would be of a state that nobody needs. One that is complete and about to be adopted
-    /// does no harm: what the log says behind it stands.
+    /// Restarts a snapshot whose keys were all removed. One that is about to be adopted stays,
+    /// since the log after it is still replayed.
     fn begin_snapshot_anew(&mut self) {
         if !self.journal.abandon_snapshot() {
             return;
@@ -222,7 +222,7 @@ impl Log {
         }
     }
 
-    /// How many snapshots that were to make the log shorter have failed in a row.
+    /// How many log rewrites have failed in a row.
     pub(crate) fn failed_rewrites(&self) -> u64 {
         self.snapshots.failed_rewrites
     }
@@ -261,7 +261,7 @@ impl Log {
                 );
             }
         }
-        // Who asked while this one was under way means the next.
+        // A client that asked during this snapshot waits for the next one.
         if control.wanted.is_none() {
             let callers = std::mem::take(&mut control.callers);
             let failed = usize::from(fault.is_some());
@@ -328,7 +328,7 @@ impl Log {
         if !self.is_serving {
             return true;
         }
-        // A life may be too short for a snapshot that is due: a moment is left for it.
+        // Give a due snapshot some time, or a server that restarts often would never complete one.
         if self.snapshots.is_active() && env.now().monotonic < until {
             return false;
         }

@@ -1,4 +1,4 @@
-//! The file of what this node must not forget: read at the start, replaced as a whole later.
+//! The ballot file, with this node's epoch and vote: read at the start, replaced as a whole later.
 
 use super::{Elector, WRITE_AGAIN_AFTER, Writing};
 use crate::base::Env;
@@ -14,7 +14,7 @@ const DAMAGED_FILE: &str = "elect.meta.damaged";
 /// Why a node must not start.
 #[derive(Debug)]
 pub enum BallotError {
-    /// A newer kevy wrote it.
+    /// A newer kevy wrote the ballot file.
     Newer(u32),
     /// The disk does not work.
     Disk(DiskFault),
@@ -83,7 +83,8 @@ impl Elector {
             return None;
         }
         self.ballot = Writing::UnderWay(ballot);
-        // Another member's directory stays whole for that member.
+        // Do not mark another member's directory as needing a resync: it is still valid for its
+        // owner.
         let ballot = Ballot {
             hollow: ballot.hollow && self.misplaced.is_none(),
             ..ballot
@@ -95,7 +96,7 @@ impl Elector {
         })
     }
 
-    /// It has ended.
+    /// Takes the result of an operation on `group.meta` or on the ballot.
     pub(crate) fn handle_ballot(&mut self, env: &Env, result: &DiskResult) {
         let now = self.now(env);
         if self.identity.is_busy() {

@@ -14,7 +14,8 @@ const TAKE_BACK_PATIENCE: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Bootstrap {
-    /// Those that led to this member's data. Empty if it has none, and once the group has an epoch.
+    /// The branches that led to this member's data. Empty if it has none, and once the group has an
+    /// epoch.
     branches: Vec<HistoryId>,
     /// All members with data, if some two of them share no branch.
     unrelated: Vec<NodeId>,
@@ -36,7 +37,8 @@ impl Bootstrap {
         if position.offset == 0 {
             branches.clear();
         } else if history.is_unknown() {
-            // What a server wrote alone, or imported, is related to nothing.
+            // Data that a server wrote alone or imported gets a random branch, which no other
+            // member shares.
             branches = vec![HistoryId(entropy.into())];
         }
         Self {
@@ -61,7 +63,7 @@ impl Bootstrap {
         self.branches.clone()
     }
 
-    /// Their names, with commas between them.
+    /// The names of the members with unrelated data, separated by commas.
     pub(super) fn unrelated(&self) -> String {
         let names: Vec<_> = self.unrelated.iter().map(NodeId::as_str).collect();
         names.join(",")
@@ -69,7 +71,8 @@ impl Bootstrap {
 }
 
 impl Elector {
-    /// Whether this member does not stand, because it is empty and another may have the data with which the group has formed.
+    /// Whether this member must not run for election, because it is empty and another may have the
+    /// data with which the group has formed.
     pub(super) fn awaits_data(&self) -> bool {
         self.bootstrap.may_have_data
             && self.epoch() > Epoch(0)
@@ -77,7 +80,8 @@ impl Elector {
             && self.may_be_behind()
     }
 
-    /// Whether this member does not stand, because a first scope was taken back and the last primary may have more.
+    /// Whether this member must not run for election, because a first scope was taken back and the
+    /// last primary may have more.
     pub(super) fn awaits_last_primary(&self) -> bool {
         self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
     }
@@ -94,8 +98,8 @@ impl Elector {
         })
     }
 
-    /// Allows the first election once all members were heard, and their data is of one history. Returns whether this member
-    /// must not stand.
+    /// Allows the first election once all members were heard, and their data is of one history.
+    /// Returns whether this member must not run for election.
     pub(super) fn drive_bootstrap(&mut self, now: Instant) -> bool {
         let is_anyone_ahead = self
             .members()

@@ -1,4 +1,4 @@
-//! The heartbeats that come and go.
+//! Receives the heartbeats of other members.
 
 use super::{Context, Elector};
 use crate::base::Mutation;

@@ -220,7 +220,7 @@ impl Elector {
         }
     }
 
-    /// Writes have stopped, and how far the log is is known.
+    /// Begins the hand-over to `member`, once writes have stopped and the log's end is known.
     pub(super) fn hand_over_to(
         &mut self,
         cx: &mut Context<'_>,
@@ -296,7 +296,7 @@ impl Elector {
         {
             return self.end_handover(cx, &handover, leader == Some(handover.target));
         } else if handover.probe_at.is_some_and(|at| at <= now) {
-            // The target is mostly about to be ready, so it is asked often at first.
+            // The target usually catches up quickly, so it is probed often at first.
             self.probe(self.members().id(handover.target), Instant::default(), now);
             handover.probe_at =
                 Some(now + PROBE_EVERY.max(now.saturating_since(handover.since) / 4));
@@ -304,7 +304,7 @@ impl Elector {
         self.handover = Some(handover);
     }
 
-    /// If this node is still the primary, it writes again.
+    /// Ends a hand-over. If this node is still the primary, it accepts writes again.
     fn end_handover(&mut self, cx: &mut Context<'_>, handover: &Handover, done: bool) {
         self.abort_handover();
         self.domain_mut().local_mut().wishes.invited = None;

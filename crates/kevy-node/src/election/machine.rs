@@ -11,7 +11,7 @@ use kevy_proto::election::{Ballot, NodeId, ShardPosition};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
-/// The stream checks branches itself, so the election needs none.
+/// Converts a log position for the election, without a branch: the stream checks branches itself.
 pub(super) fn position_of(log: ShardPosition) -> Position {
     Position {
         term: log.epoch.0,
@@ -77,12 +77,13 @@ impl Elector {
         self.group.peers()
     }
 
-    /// What a member that is up has last said.
+    /// The last status of a member that is up.
     pub(super) fn status(&self, index: usize) -> Option<&Status> {
         self.domain().status_of(self.members(), index)
     }
 
-    /// How far that member is. Data to which no primary has written is not the group's, unless its member is trusted.
+    /// The log position of a member. Data to which no primary has written is not the group's,
+    /// unless its member is trusted.
     pub(super) fn position_at(&self, index: usize) -> Option<Position> {
         let status = self.status(index)?;
         let is_foreign = |position: &Position| {

@@ -5,7 +5,7 @@ use crate::replication::ShardMessage;
 use kevy_proto::time::Instant;
 
 impl Elector {
-    /// Joins the list of members to the election and the shards.
+    /// Passes changes of the member list to the election and the shards.
     pub(super) fn drive_members(&mut self, cx: &mut Context<'_>, now: Instant) {
         let (members, primary) = (self.identity.members(), self.primary_id());
         let has_caught_up = self.domain().may_acknowledge(now)

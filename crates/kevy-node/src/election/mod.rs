@@ -65,9 +65,9 @@ pub(crate) struct Context<'a> {
 /// A restart of the shards that the election asks for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event {
-    /// To roll a partial sync back.
+    /// Restart to roll a partial sync back.
     RollBack,
-    /// With a member that the table lacks.
+    /// Restart to add a member that the table lacks.
     ExtendTable,
 }
 
@@ -81,34 +81,35 @@ pub(crate) struct Elector {
     heartbeats: Heartbeats,
     /// The members that have last connected with the protocol of an earlier release.
     outdated: BTreeSet<NodeId>,
-    /// Something was handed in since the machine last advanced, or else when it is due.
+    /// The election has received input since it last advanced.
     has_news: bool,
     advance_at: Instant,
     /// What the machine had decided when steps were last planned.
     planned: Planned,
-    /// This member must not stand yet.
+    /// This member must not run for election yet.
     is_held: bool,
-    /// Until then a promise from before the start may bind it.
+    /// Until this time a promise made before the restart may still bind this member.
     starts_until: Instant,
     /// How far the log is.
     position: ShardPosition,
-    /// What is to be done when the step under way is.
+    /// The steps that wait for the running one.
     steps: VecDeque<Step>,
     doing: Option<Step>,
-    /// The newest epoch for which the node has stopped.
+    /// The newest epoch for which the node has stopped writing and following.
     sealed: Epoch,
     /// A ballot on its way to the disk, or to be written at a time.
     ballot: Writing,
-    /// The furthest that it has begun to fetch since it was last elected, also from voters that are gone.
+    /// The highest position that this member has begun to fetch since it was last elected, also
+    /// from voters that are gone.
     target: Option<ShardPosition>,
-    /// In this run it has begun to take something from another member.
+    /// This member has begun to replicate from another in this run.
     has_fetched: bool,
-    /// Since when it has been partially synced without a primary.
+    /// Since when this member has been partially synced without a primary.
     stranded_since: Option<Instant>,
     /// Where the log was when the keys were last shown; `None` while they are.
     hidden_at: Option<ShardPosition>,
     handover: Option<handover::Handover>,
-    /// It sends no heartbeats, so that a member with a healthy disk takes over.
+    /// This member sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
     /// What the shards know of the lease.
     told_lease: Option<Instant>,
@@ -121,7 +122,7 @@ pub(crate) struct Elector {
     misplaced: Option<Misplaced>,
 }
 
-/// What becomes of a ballot.
+/// The state of writing the ballot to disk.
 #[derive(Debug, Default)]
 enum Writing {
     #[default]
@@ -216,7 +217,7 @@ impl Elector {
         now
     }
 
-    /// Goes on with the election: once a turn.
+    /// Advances the election. Called once a turn.
     fn drive(&mut self, cx: &mut Context<'_>, now: Instant, random: u64) -> Option<Event> {
         cx.env.note_group_id(self.identity.group());
         if self.identity.is_due(now) {

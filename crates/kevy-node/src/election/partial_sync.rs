@@ -9,7 +9,7 @@ use crate::replication::CatchUp;
 use kevy_proto::time::Instant;
 
 impl Elector {
-    /// The node shows nothing, and has just told how far it is.
+    /// Notes that the node has stopped serving reads for a full sync, after reporting its position.
     pub(super) fn note_hidden(&mut self) {
         self.has_news = true;
 
@@ -25,7 +25,7 @@ impl Elector {
         self.hidden_at.get_or_insert(self.position);
     }
 
-    /// The state is whole, and about to be shown.
+    /// Notes that the sync is complete, and the node is about to serve reads again.
     pub(super) fn note_consistent(&mut self) {
         self.has_news = true;
 

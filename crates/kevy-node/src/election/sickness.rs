@@ -6,11 +6,13 @@ use super::{Context, Elector};
 impl Elector {
     /// Decides whether this member is to be silent.
     pub(super) fn drive_sickness(&mut self, cx: &Context<'_>, is_sick: bool) {
-        // One round tells the others, who then test their disks.
+        // One more round of heartbeats announces the fault, so that the others test their own
+        // disks.
         let was_sick = self.members().is_sick(self.members().own());
         self.group.set_sick(is_sick);
         let members = self.members();
-        // Once silent, it also waits for members that restart: a single heartbeat would bind them to it again.
+        // Once silent, the primary also waits for members that restart: a single heartbeat would
+        // bind them to it again.
         let is_healthy = |index: &usize| {
             !members.is_sick(*index) && (self.is_yielding || !members.is_down(*index))
         };

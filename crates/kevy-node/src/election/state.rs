@@ -19,15 +19,15 @@ const TELL_EVERY: Duration = Duration::from_millis(25);
 pub(crate) struct ElectionState {
     /// Until when writes may be acknowledged; none if this node is not primary, or has no lease.
     lease_end: Option<Instant>,
-    /// What was told last of how far it is.
+    /// The log position that was last reported to the election.
     told: ShardPosition,
-    /// When it may be told again, if it is to be.
+    /// When the next report of the position is due, if one is pending.
     tell_at: Option<Instant>,
     told_at: Option<Instant>,
     /// While the member needs a resync: how far its synced log is; and a later position, with the end of the log behind it.
     synced: ShardPosition,
     syncing: Option<(ShardPosition, u64)>,
-    /// It catches up: every step is told.
+    /// The member is catching up, so every change of position is reported at once.
     is_pursuing: bool,
     /// On shard 0, once the data is loaded.
     elector: Option<Box<Elector>>,
@@ -55,7 +55,7 @@ impl ElectionState {
         }
     }
 
-    /// Goes on with the election: once a turn.
+    /// Advances the election. Called once a turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Option<Event> {
         self.tell_position_now_and_then(cx);
         let random = cx.env.rng().next_u64();
@@ -147,7 +147,7 @@ impl ElectionState {
         }
     }
 
-    /// The lease is longer, or over.
+    /// Sets the end of the lease; `None` revokes it.
     pub(crate) fn take_lease(&mut self, end: Option<Instant>) {
         self.lease_end = end;
     }
@@ -156,7 +156,7 @@ impl ElectionState {
         self.lease_end = self.lease_end.map(extend);
     }
 
-    /// The data is loaded. `is_lost`: what it had is not known any more.
+    /// Records the position of the loaded data. `is_lost` says that the log has lost its position.
     pub(crate) fn tell_started(&mut self, replication: &mut Replication, is_lost: bool) {
         let position = replication.shard_position();
         (self.told, self.synced) = (position, position);
@@ -172,7 +172,7 @@ impl ElectionState {
         ));
     }
 
-    /// Tells how far the log is, if it takes part in elections.
+    /// Reports the log's position to the election.
     pub(crate) fn tell_election_position(&mut self, cx: &mut Context<'_>) {
         self.tell(cx, cx.replication.shard_position());
     }
@@ -199,7 +199,7 @@ impl ElectionState {
         cx.replication.tell_node(NodeMessage::Reached(position));
     }
 
-    /// Tells it when it has changed, and was not told a moment ago.
+    /// Reports a changed position, at a limited rate.
     fn tell_position_now_and_then(&mut self, cx: &mut Context<'_>) {
         let now = cx.env.now().monotonic;
         let position = if cx.env.needs_resync() {

@@ -1,4 +1,4 @@
-//! What the election says, carried out step by step.
+//! Carries out the election's decisions, one step at a time.
 //!
 //! ```text
 //! Persist   the node stops (no primary of a lower epoch is acknowledged, nothing is written) -> how far it is is known
@@ -23,7 +23,7 @@ use kevy_proto::time::Instant;
 /// How many steps may wait. Newer ones take the place of older ones of their kind, so that there are never more.
 const MAX_STEPS: usize = 8;
 
-/// Something to be done, one after the other.
+/// An action that the election requires. Steps run one at a time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
     /// Stop whatever belongs to lower epochs, and make the ballot durable.
@@ -49,12 +49,12 @@ pub(super) struct Planned {
 }
 
 impl Elector {
-    /// Lets a step wait its turn. One that has become pointless goes.
+    /// Queues a step, and drops those that it supersedes.
     fn plan(&mut self, step: Step) {
         let is_same_kind =
             |other: &Step| core::mem::discriminant(other) == core::mem::discriminant(&step);
         match &step {
-            // What a lower epoch wanted is over; a vote in the same epoch is not.
+            // A new ballot cancels the steps of lower epochs, but not those of its own.
             Step::Persist(ballot) => {
                 let epoch = ballot.epoch;
                 self.steps.retain(|other| match other {
@@ -107,7 +107,7 @@ impl Elector {
                 cx.replication
                     .tell_shards(ShardMessage::Deposed { for_good: true });
             }
-            // Nobody begins a branch on a partial sync.
+            // A partially synced member must not lead, so it resigns.
             None if self.hidden_at.is_some() => self.domain_mut().resign(),
             None => {}
         }
@@ -254,13 +254,15 @@ impl Elector {
         let now = cx.env.now().monotonic;
         match self.doing.clone() {
             Some(Step::Persist(ballot)) => {
-                // The node has told how far it is before it said that it has stopped.
+                // The node reported its final position before it confirmed the stop, so the ballot
+                // can be written.
                 self.sealed = ballot.epoch;
                 self.write_ballot(ballot, now);
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
-                // The node has stopped for it. Another ballot of this epoch must not stop it again: nobody would tell it to go on.
+                // The node has stopped for this epoch. Another ballot of this epoch must not stop
+                // it again: nobody would tell it to go on.
                 self.sealed = self.sealed.max(epoch);
                 // Only now do others hear of a new primary, because followers and clients would have come too early.
                 if self.epoch() == epoch && self.domain().duty() == Duty::Open {

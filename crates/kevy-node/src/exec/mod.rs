@@ -49,9 +49,9 @@ pub(crate) struct Exec {
     reply_limit: reply::reply_limit::ReplyLimit,
     /// Whether the host sends attachments.
     allows_attachments: bool,
-    /// Those of the reply at work.
+    /// The attachments of the current reply.
     attachments: Vec<Attachment>,
-    /// For replies of the node's own commands; kept for its memory.
+    /// For replies of the node's own commands; kept to reuse the allocation.
     reply: BytesMut,
     plan: kevy_engine::executor::Plan,
     /// On whose behalf the command at work runs.
@@ -69,10 +69,10 @@ pub(crate) struct Exec {
     mutants: run::mutants::Mutants,
 
     prefetcher: run::prefetch::Prefetcher,
-    /// Kept for its memory.
+    /// The lookahead window, kept to reuse its allocations.
     window: Option<Box<parse::lookahead::Window>>,
     questions: control::questions::Questions,
-    /// What the end of a question wants asked next, in place of a reply.
+    /// A further request that the last answer has led to, in place of a reply.
     follow_up: Option<(ControlRequest, query::Finish)>,
 
     /// Sessions that have used up their time slice, and go on in the next turn.
@@ -183,7 +183,7 @@ impl Shard {
         !self.exec.yielded.is_empty()
     }
 
-    /// A turn begins.
+    /// Resumes the sessions that used up their time slice in the last turn.
     pub(crate) fn resume_yielded(&mut self) {
         if !self.has_yielded() {
             return;

@@ -20,9 +20,10 @@ use std::time::Duration;
 /// For how long one pipeline runs before its replies so far are sent, and other sessions have their turn. A client can then
 /// work on the first replies while the server makes the next.
 pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
-/// How much longer it runs with the permit. No shard works while that passes to one that sleeps.
+/// How much longer a pipeline runs while it holds the permit, because no shard works while the
+/// permit passes to a sleeping one.
 pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
-/// The same by the size of the replies, so that output limits are looked at in time.
+/// How many bytes of replies end a time slice, so that output limits are looked at in time.
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The largest buffer that is kept for the next reply.
 const KEPT_REPLY_BYTES: usize = 1024;
@@ -69,7 +70,7 @@ impl Shard {
         }));
     }
 
-    /// What `session` waited for is there.
+    /// Records the duration of a request that has waited for other shards.
     pub(super) fn settle_waiting(&mut self, session: &mut Session) {
         let Some(waited) = session.waits.take() else {
             return;
@@ -144,7 +145,7 @@ impl Shard {
                 Next::Batch(to) => {
                     position += self.queue_for_owner((session, &decoder), &mut window, input, to);
                 }
-                // It is decoded again once it may run.
+                // The request is decoded again once it may run.
                 Next::Wait => break,
             }
         }
@@ -254,7 +255,7 @@ impl Shard {
             self.end_unit(&mut session.dependencies);
         }
         if session.is_blocked() {
-            // It goes into the slow log when it is served.
+            // A blocked request goes into the slow log when it is served.
             self.metrics.settle_stopwatch(&self.env);
         } else if self.metrics.is_measurement_due() || is_last {
             self.settle_request(session, args);
@@ -347,7 +348,7 @@ impl Shard {
             }
             Handler::Node(command) => {
                 self.execute_on_node(session, command.run, args);
-                // What is said to `CLIENT` does not count as the next request.
+                // Connection commands do not use up `CLIENT CACHING`.
                 if command.group != "connection" {
                     session.forget_caching();
                 }

@@ -40,7 +40,7 @@ struct Replica {
 }
 
 impl Replica {
-    /// It streams from `upstream`, which has said `members`.
+    /// A replica that streams from `upstream`, which has said `members`.
     fn following(upstream: &str, members: &Members) -> Self {
         let mut replica = Self {
             sink: streaming(0),
@@ -52,7 +52,7 @@ impl Replica {
         replica
     }
 
-    /// It has followed `upstream` in epoch 5, and lost the connection.
+    /// A replica that has followed `upstream` in epoch 5, and lost the connection.
     fn orphaned(upstream: &str) -> Self {
         let mut replica = Self::following(upstream, &view(5, true, "a"));
         replica.sink.handle_closed(LinkId(1), NOW);
@@ -94,7 +94,7 @@ impl Replica {
 }
 
 #[test]
-fn nobody_is_asked_until_the_primary_is_silent_and_nobody_twice_at_a_time() {
+fn members_are_probed_only_after_the_primary_is_silent_and_once_at_a_time() {
     let mut replica = Replica::following("a", &view(5, true, "a"));
     replica.advance(seconds(2));
     assert_eq!(
@@ -213,7 +213,7 @@ fn an_outside_replica_counts_only_beyond_the_members_that_a_failover_needs() {
     assert_eq!(source.good_replicas(NOW, Duration::ZERO), 2);
 }
 
-/// It has just started, with the members of its last run.
+/// A replica that has just started, with the members of its last run.
 fn restarted() -> Replica {
     let mut replica = Replica {
         sink: streaming(0),

@@ -1,5 +1,4 @@
-//! One conversation for each thing that went wrong in systems of this kind and that a stream's two sides can get wrong. The
-//! numbers are those of the list of bug classes.
+//! Exchanges between a source and a sink, one for each known class of replication bug.
 
 #[expect(deprecated, reason = "released items have to keep working")]
 mod cuts;
@@ -160,7 +159,7 @@ pub(crate) const FULLSYNC: &[u8] =
     b"+FULLSYNC 1 9 SHARDS 2 HISTORY 0000000000000000000000000000000a:1:0\r\n";
 
 #[test]
-fn bug_28_a_replica_that_dies_at_any_moment_leaves_the_primary_as_it_was() {
+fn a_replica_that_dies_at_any_moment_leaves_the_primary_unchanged() {
     for bytes in 0..200 {
         let mut world = World::new(1 << 20);
         (0..5).for_each(|_| world.append(10));
@@ -176,7 +175,7 @@ fn bug_28_a_replica_that_dies_at_any_moment_leaves_the_primary_as_it_was() {
 }
 
 #[test]
-fn bug_29_offsets_do_not_alias_after_an_unclean_restart() {
+fn offsets_do_not_alias_after_an_unclean_restart() {
     let mut world = World::new(1 << 20);
     (0..10).for_each(|_| world.append(10));
     world.persist();
@@ -207,7 +206,7 @@ fn bug_29_offsets_do_not_alias_after_an_unclean_restart() {
 }
 
 #[test]
-fn bug_30_a_new_branch_makes_every_replica_ask_again_and_none_stalls() {
+fn a_new_branch_makes_every_replica_reconnect_and_none_stalls() {
     let mut world = World::new(1 << 20);
     (0..10).for_each(|_| world.append(10));
     world.live(1);
@@ -234,7 +233,7 @@ fn bug_30_a_new_branch_makes_every_replica_ask_again_and_none_stalls() {
 }
 
 #[test]
-fn bug_35_a_replica_keeps_the_very_bytes_that_the_primary_logged() {
+fn a_replica_keeps_the_exact_bytes_that_the_primary_logged() {
     let mut world = World::new(1 << 20);
     (0..50).for_each(|padding| world.append(padding * 7));
     world.append(100_000);
@@ -243,7 +242,7 @@ fn bug_35_a_replica_keeps_the_very_bytes_that_the_primary_logged() {
 }
 
 #[test]
-fn bug_39_unequal_numbers_of_shards_are_refused_by_either_side() {
+fn unequal_shard_counts_are_refused_by_either_side() {
     let mut source = source(1 << 20, 1);
     let with = |shards, shard| Handshake {
         shards,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::conversations::{A, B, NOW, ack, at, entry, events, greet, said, seconds, source};
 
 #[test]
-fn bug_27_a_replica_that_takes_nothing_stops_nobody() {
+fn a_replica_that_does_not_read_blocks_no_other() {
     let mut source = source(1_000_000, 10);
     greet(&mut source, 1, &at(A, 1, 10));
     greet(
@@ -33,7 +33,7 @@ fn bug_27_a_replica_that_takes_nothing_stops_nobody() {
 }
 
 #[test]
-fn bug_29_a_write_within_the_promotion_reaches_a_fresh_replica() {
+fn a_write_during_a_promotion_reaches_a_fresh_replica() {
     let mut old = source(1 << 20, 3);
     let mut promoted = Source::new(config(1 << 20), History::unknown(), 0);
     promoted.adopt(old.history().clone(), 0, false);
@@ -74,7 +74,7 @@ fn bug_29_a_write_within_the_promotion_reaches_a_fresh_replica() {
 }
 
 #[test]
-fn bug_29_whoever_claims_nothing_gets_what_was_there_before_the_history() {
+fn an_empty_replica_gets_a_snapshot_of_keys_that_predate_the_history() {
     // A key space from files of no history: offset 0 is not its beginning.
     let mut source = Source::new(config(1 << 20), History::unknown(), 1);
     source.lead(A, Epoch(0));
@@ -84,7 +84,7 @@ fn bug_29_whoever_claims_nothing_gets_what_was_there_before_the_history() {
 }
 
 #[test]
-fn bug_33_what_was_sent_is_not_what_was_applied() {
+fn sent_entries_count_only_once_acknowledged() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 4));
     ack(&mut source, 1, 4, NOW);
@@ -97,14 +97,14 @@ fn bug_33_what_was_sent_is_not_what_was_applied() {
         (source.acknowledged_by(7), source.acknowledged_by(8)),
         (1, 0)
     );
-    // It comes again, and has less than it said: it had lost it in a crash.
+    // The replica reconnects with less than it had acknowledged, as after a crash.
     greet(&mut source, 2, &at(A, 1, 6));
     ack(&mut source, 2, 6, NOW);
     assert_eq!(
         (source.acknowledged_by(6), source.acknowledged_by(7)),
         (1, 0)
     );
-    // The connection before says more, too late.
+    // A late acknowledgement on the old connection is ignored.
     ack(&mut source, 1, 10, NOW);
     assert_eq!(source.acknowledged_by(7), 0);
     source.handle_closed(LinkId(2), NOW);
@@ -123,7 +123,7 @@ fn bug_33_what_was_sent_is_not_what_was_applied() {
 }
 
 #[test]
-fn what_must_survive_a_crash_counts_once_it_is_durable() {
+fn durable_acknowledgements_are_counted_apart_from_applied_ones() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 4));
     while source.poll_transmit(LinkId(1), 1 << 20).is_some() {}
@@ -138,7 +138,7 @@ fn what_must_survive_a_crash_counts_once_it_is_durable() {
 }
 
 #[test]
-fn bug_33_what_was_applied_of_another_branch_does_not_count() {
+fn entries_applied_on_another_branch_do_not_count_as_acknowledged() {
     let mut source = source(1 << 20, 10);
     assert!(greet(&mut source, 1, &at(B, 1, 9)).starts_with("+FULLSYNC"));
     ack(&mut source, 1, 9, NOW);
@@ -154,7 +154,7 @@ fn bug_33_what_was_applied_of_another_branch_does_not_count() {
 }
 
 #[test]
-fn bug_33_a_replica_that_acknowledges_what_it_was_never_sent_is_cut_off() {
+fn a_replica_that_acknowledges_unsent_entries_is_disconnected() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 10));
     ack(&mut source, 1, 11, NOW);
@@ -180,7 +180,7 @@ fn a_replica_that_withholds_acknowledgements_does_not_count_by_its_handshake() {
 }
 
 #[test]
-fn bug_33_a_stalled_replica_is_not_a_good_one() {
+fn a_stalled_replica_does_not_count_as_good() {
     let mut source = source(1 << 20, 10);
     greet(&mut source, 1, &at(A, 1, 10));
     ack(&mut source, 1, 10, NOW);
@@ -188,7 +188,7 @@ fn bug_33_a_stalled_replica_is_not_a_good_one() {
     assert_eq!(source.good_replicas(NOW, lag), 1);
     source.append(effects(11, 0));
     said(&mut source, 1);
-    // It says every second that it is there, and no more.
+    // The replica acknowledges the same offset every second.
     (0..20).for_each(|second| ack(&mut source, 1, 10, seconds(second)));
     assert_eq!(source.good_replicas(seconds(20), lag), 0);
     // A replica that is always a little behind is good.
@@ -202,7 +202,7 @@ fn bug_33_a_stalled_replica_is_not_a_good_one() {
 }
 
 #[test]
-fn bug_33_a_quiet_replica_is_given_up_and_forgotten() {
+fn a_silent_replica_is_disconnected_and_later_forgotten() {
     let mut source = source(1 << 20, 1);
     greet(&mut source, 1, &at(A, 1, 1));
     let deadline = source.deadline().expect("heartbeat");
@@ -220,7 +220,7 @@ fn bug_33_a_quiet_replica_is_given_up_and_forgotten() {
 }
 
 #[test]
-fn bug_36_a_hostile_replica_is_refused() {
+fn a_hostile_replica_is_refused() {
     let endless = vec![b'x'; 5000];
     for bytes in [
         &b"*9999999999\r\n"[..],
@@ -240,14 +240,14 @@ fn bug_36_a_hostile_replica_is_refused() {
             reason: CloseReason::Protocol,
         };
         assert_eq!(events(&mut source), [closed]);
-        // Nothing is kept of what it goes on to say.
+        // Further input of the refused replica is discarded.
         (0..100).for_each(|_| source.handle_bytes(LinkId(1), &endless, NOW));
         assert_eq!(said(&mut source, 1), "");
     }
 }
 
 #[test]
-fn bug_36_there_are_only_so_many_connections_and_names() {
+fn connections_and_replica_names_are_limited() {
     let mut source = source(1 << 20, 1);
     for link in 0..64 {
         let id = format!("r{link}");
@@ -279,7 +279,7 @@ fn bug_36_there_are_only_so_many_connections_and_names() {
 }
 
 #[test]
-fn bug_40_a_replica_names_its_primary_when_it_is_asked_to_be_one() {
+fn a_replica_refuses_handshakes_and_names_its_primary() {
     let mut source = source(1 << 20, 1);
     source.follow(Some("db1:16004".into()));
     assert_eq!(
@@ -345,7 +345,7 @@ fn a_snapshot_flows_at_the_pace_of_the_connection() {
 }
 
 #[test]
-fn a_snapshot_that_the_backlog_outruns_begins_anew_and_not_for_ever() {
+fn a_snapshot_outrun_by_the_backlog_restarts_a_limited_number_of_times() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(B, 1, 10));
     for attempt in 1..=MAX_SNAPSHOT_ATTEMPTS {

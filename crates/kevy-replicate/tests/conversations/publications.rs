@@ -77,7 +77,7 @@ fn a_push_follows_the_entries_before_it_and_takes_no_offset() {
 }
 
 #[test]
-fn what_waits_for_a_connection_is_bounded_and_one_large_message_passes() {
+fn unsent_publications_are_bounded_and_one_large_message_passes() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, true);
     let large = vec![b'x'; PUBLICATION_BYTES];
@@ -99,7 +99,7 @@ fn a_replica_delivers_in_order_once_all_shards_show_the_writes_before() {
 }
 
 #[test]
-fn what_waits_on_a_replica_is_bounded() {
+fn undelivered_publications_on_a_replica_are_bounded() {
     let mut sink = listening();
     receive(&mut sink, &[5, 3], &vec![b'x'; PUBLICATION_BYTES]);
     receive(&mut sink, &[5, 3], b"dropped");

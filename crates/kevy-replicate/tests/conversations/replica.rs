@@ -14,7 +14,7 @@ use crate::conversations::{
 };
 
 #[test]
-fn bug_29_heartbeats_that_promise_what_does_not_come_end_the_link() {
+fn the_link_is_dropped_if_announced_entries_do_not_arrive() {
     let mut sink = streaming(5);
     let mut found = Vec::new();
     for second in 1..100 {
@@ -30,7 +30,7 @@ fn bug_29_heartbeats_that_promise_what_does_not_come_end_the_link() {
 }
 
 #[test]
-fn bug_31_a_snapshot_counts_when_it_is_in_place_and_not_before() {
+fn a_snapshot_takes_effect_only_once_installed() {
     let mut sink = greeting(None);
     sink.handle_bytes(LinkId(1), FULLSYNC, NOW);
     sink.handle_bytes(LinkId(1), &snapshot(9, &[b"ab", b"c"]), NOW);

@@ -102,7 +102,7 @@ impl Directory {
         self.receivers(reader, channel, sharded).0 > 0
     }
 
-    /// What somebody listens to, sorted.
+    /// The channels or patterns that have subscribers, sorted.
     pub(crate) fn names(&self, topic: Topic) -> Vec<Bytes> {
         self.by_topic
             .inspect(|all| all[topic as usize].keys().cloned().collect())

@@ -17,7 +17,7 @@ pub(in crate::clients) type Broadcasts = BTreeMap<Bytes, Changes>;
 /// The changed keys of one prefix.
 #[derive(Debug, Default)]
 pub(in crate::clients) struct Changes {
-    /// Each with who changed it, unless several did.
+    /// Each key with the connection that changed it, unless several did.
     keys: BTreeMap<Bytes, Option<ConnectionId>>,
     /// The listeners as each store knew them. Stores learn of a listener one after the other.
     listeners: Vec<Listeners>,

@@ -1,4 +1,4 @@
-//! What a client wants of tracking, and how far it has come with it.
+//! A client's tracking options and state.
 
 use super::Asker;
 use crate::clients::session::Session;
@@ -14,13 +14,13 @@ pub(crate) const PREFIXES_PER_CONNECTION: usize = 1024;
 /// Which keys a client hears of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
-    /// Those it has read.
+    /// The keys that the client has read.
     Reads,
-    /// Those it has read by a request that follows `CLIENT CACHING YES`.
+    /// The keys read by a request that follows `CLIENT CACHING YES`.
     OptIn,
-    /// Those it has read but for requests that follow `CLIENT CACHING NO`.
+    /// The keys read, except by requests that follow `CLIENT CACHING NO`.
     OptOut,
-    /// Those whose names begin with what it listens for.
+    /// The keys that begin with one of the client's prefixes.
     Broadcast,
 }
 
@@ -32,17 +32,17 @@ pub(crate) enum Mode {
 )]
 pub(crate) struct Tracking {
     pub(crate) mode: Mode,
-    /// Who is told in its place.
+    /// The connection that gets this client's invalidations (`REDIRECT`).
     pub(crate) redirect: Option<ConnectionId>,
-    /// There was nobody to be told in its place.
+    /// The target of the redirection is gone.
     pub(crate) is_broken: bool,
     /// It does not hear of its own changes.
     pub(crate) no_loop: bool,
     /// `CLIENT CACHING` was said about the next request.
     pub(crate) caching: bool,
-    /// What it listens for.
+    /// The prefixes of `BCAST` mode.
     pub(crate) prefixes: BTreeSet<Bytes>,
-    /// A transaction that reads for it is under way: its reply must come before what follows from it.
+    /// A transaction of the client is running. Its reply must precede the invalidations.
     pub(crate) is_reading: bool,
     /// What waits for that reply: keys, or `None` for all keys. At most [`HELD_INVALIDATIONS`].
     pub(crate) held: Vec<Option<Vec<Bytes>>>,
@@ -98,14 +98,14 @@ impl Session {
         }
     }
 
-    /// A transaction that reads for it begins.
+    /// Holds the session's invalidations back while its transaction runs.
     pub(crate) fn begin_reading(&mut self) {
         if let Some(tracking) = &mut self.tracking {
             tracking.is_reading = true;
         }
     }
 
-    /// The reply of its transaction has its place; gives what had to wait for it.
+    /// Returns the invalidations that were held until the transaction's reply was queued.
     pub(crate) fn end_reading(&mut self) -> Vec<Option<Vec<Bytes>>> {
         match &mut self.tracking {
             Some(tracking) if tracking.is_reading => {
@@ -116,7 +116,7 @@ impl Session {
         }
     }
 
-    /// A request is over to which `CLIENT CACHING` may have referred.
+    /// Resets `CLIENT CACHING` after a request, except within `MULTI`.
     #[inline]
     pub(crate) fn forget_caching(&mut self) {
         if self.queue.is_none()

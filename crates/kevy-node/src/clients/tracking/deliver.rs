@@ -23,7 +23,8 @@ impl Clients {
                 readers,
                 cause,
             } => {
-                // Who listens for prefixes by now does not hear of what it read before.
+                // A client that has switched to `BCAST` gets no invalidations for its earlier
+                // reads.
                 for reader in readers {
                     if self.listens_for_prefixes(reader) {
                         continue;
@@ -101,7 +102,7 @@ impl Clients {
         }
     }
 
-    /// A session's transaction is over and its reply has its place: what had to wait for it is told now.
+    /// Sends the invalidations that were held during a session's transaction.
     pub(crate) fn tell_held(
         &mut self,
         env: &mut Env,

@@ -26,7 +26,7 @@ impl Redirects {
         Self(ReadMostly::new(shards))
     }
 
-    /// Takes how a client tracks from now on.
+    /// Records or removes a client's redirection.
     pub(crate) fn set(&self, client: ConnectionId, tracking: Option<&Tracking>) {
         let mut redirects = self.0.write();
         match tracking {

@@ -37,7 +37,8 @@ impl Shard {
         if !self.may_refuse() {
             return Allowed::Writes;
         }
-        // Behind a stalled log each read is looked at, so that those of unchanged keys need not wait.
+        // Behind a stalled log each read is checked separately, so that those of unchanged keys
+        // need not wait.
         let is_stalled =
             self.durability.has_log_fault() || self.stores.watermark().hides_abandoned();
         if is_stalled || self.durability.is_starting() || self.read_refusal().is_some() {
@@ -68,7 +69,7 @@ impl Shard {
                 .is_some_and(|feeds| feeds.good_followers(scope) + self.good_replicas() < wanted)
     }
 
-    /// What the node is, as shard 0 has last published it.
+    /// The node's role, as shard 0 has last published it.
     #[inline]
     pub(crate) fn role(&self) -> NodeRole {
         self.shared.streams.role()
@@ -80,12 +81,12 @@ impl Shard {
         self.role().is_replica()
     }
 
-    /// Whether that primary is a Redis or a Valkey.
+    /// Whether this node's primary is a Redis or a Valkey.
     pub(crate) fn follows_redis(&self) -> bool {
         self.role().follows_redis()
     }
 
-    /// The same, or it is still loading and may.
+    /// Whether this node follows a Redis, or is a replica that is still loading and may do so.
     pub(in crate::exec) fn may_follow_redis(&self) -> bool {
         self.follows_redis() || self.durability.is_starting() && self.env.starts_as_replica()
     }
@@ -219,7 +220,7 @@ impl Shard {
         self.publish_admission();
     }
 
-    /// The same, before the unit at work releases its latches.
+    /// As `stop_admitting`, but within a unit, before it releases its latches.
     pub(in crate::exec) fn stop_admitting_within_unit(&mut self) {
         self.exec.is_stopped = true;
         let admission = self.own_admission();
@@ -277,7 +278,7 @@ impl Shard {
         }
     }
 
-    /// Shard 0 saves, and publishes this for all.
+    /// The error for writes after a failed RDB save. Only shard 0 checks, and publishes it for all.
     #[inline]
     fn refusal_of_failed_save(&self) -> Option<ErrorReply> {
         let saves = self.env.id() == ShardId(0) && !self.durability.has_log();
@@ -289,7 +290,7 @@ impl Shard {
         !self.is_closed() && self.read_refusal().is_none()
     }
 
-    /// False if neither reads nor writes are refused. Quicker to ask than why.
+    /// False if neither reads nor writes are refused. This is cheaper than finding the reason.
     #[inline]
     pub(in crate::exec) fn may_refuse(&self) -> bool {
         let (own, others) = (

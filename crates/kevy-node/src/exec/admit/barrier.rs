@@ -14,7 +14,8 @@ use kevy_proto::command::Kind;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::Args;
 
-/// A session is in a list at most once, and a shard has one barrier under way at most.
+/// The state of a shard's barriers. A session is in a list at most once, and a shard has one
+/// barrier under way at most.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Barrier {
     /// Off unless a driver tells when connections are read.
@@ -22,11 +23,12 @@ pub(in crate::exec) struct Barrier {
     /// Sessions that wait for the next barrier, and for the one under way.
     next: Vec<(ConnectionId, Slot)>,
     current: Vec<(ConnectionId, Slot)>,
-    /// How many shards have not confirmed that one.
+    /// How many shards have not confirmed the current barrier.
     awaited: u16,
-    /// How often sessions had moved when that one began.
+    /// How often sessions had moved when the current barrier began.
     moves: u64,
-    /// That one repeats a barrier during which a session moved, so none may move until it ends.
+    /// The current barrier repeats one during which a session moved, so none may move until it
+    /// ends.
     is_repeated: bool,
     /// Shards that have asked this one: before it last polled its connections, and since.
     due: Vec<ShardId>,
@@ -84,7 +86,8 @@ impl Shard {
         barrier.due.append(&mut barrier.asked);
     }
 
-    /// Those that it found readable have been read. `retain_busy` removes the shards that have no unread input.
+    /// Advances the barriers after the host has read all readable connections. `retain_busy`
+    /// removes the shards that have no unread input.
     pub(crate) fn note_read(&mut self, retain_busy: impl FnOnce(&mut Vec<ShardId>)) {
         while let Some(shard) = self.exec.barrier.due.pop() {
             self.send_control(shard, ControlMessage::BarrierPassed);

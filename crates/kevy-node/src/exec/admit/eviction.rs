@@ -7,10 +7,12 @@ use crate::store::{Dependencies, Store, eviction_policy};
 use kevy_engine::keyspace::EvictionPolicy;
 use kevy_proto::ids::ShardId;
 
-/// With fewer keys that may go for each store, the batches under way could use them up.
+/// Batches evict by themselves only with this many evictable keys per store. With fewer, those
+/// under way could run out.
 const FEWEST_CANDIDATES: u64 = 4096;
 const SIMULATED_CANDIDATES: u64 = 8;
-/// Batches are admitted until the keys exceed the limit by this part. That happens if their stores' keys are the better ones.
+/// Batches are admitted until the keys exceed the limit by this fraction of it. That happens if the
+/// best victims lie in other stores.
 const OVERSHOOT_PART: u64 = 256;
 
 impl Shard {
@@ -20,14 +22,14 @@ impl Shard {
         !self.has_room_for(0)
     }
 
-    /// Whether they could grow by so many bytes.
+    /// Whether the keys could grow by `bytes` without exceeding `maxmemory`.
     #[inline]
     pub(in crate::exec) fn has_room_for(&self, bytes: u64) -> bool {
         self.env.settings().server.maxmemory == 0
             || self.excess_bytes(self.stores.own_bytes() + bytes) == 0
     }
 
-    /// Whether they do so with what a latched store has gained.
+    /// Whether the keys exceed `maxmemory`, counting what a latched store has gained.
     #[inline]
     pub(in crate::exec) fn exceeds_maxmemory_with(&self, id: ShardId) -> bool {
         self.excess_bytes(self.stores.own_bytes_with(id)) > 0
@@ -107,7 +109,8 @@ impl Shard {
         // A sample may show that it is another store's turn. Other shards could keep that up for ever.
         let (mut evicted, mut passes) = (0, 0);
         while evicted < self.most_evictions() && passes <= 4 * u32::from(self.shards()) {
-            // A replica has what its primary has, and what is being loaded must be met by what the log says next.
+            // Replicas leave eviction to their primary. During loading, later entries of the log
+            // may need any key.
             if self.wanted_bytes(self.stores.own_bytes()) == 0
                 || self.durability.is_starting()
                 || self.clients.has_pause()
@@ -159,7 +162,7 @@ impl Shard {
     }
 }
 
-/// After how many evictions a command runs. What is missing then is left to the next ones.
+/// The most keys that are evicted before one command runs. Later commands evict the rest.
 fn evictions_per_command(tenacity: u32) -> usize {
     const DEFAULT: u32 = 10;
     match tenacity {

@@ -7,9 +7,11 @@ use crate::shard::Shard;
 
 /// The ends of the allocator's pages that no block fits, and its records of them, as a part of the keys' bytes.
 const PAGES_PART: u64 = 50;
-/// Free blocks: each size class keeps the pages that it has needed at its peak. A part, and the most bytes.
+/// Free blocks: each size class keeps the pages that it has needed at its peak. Given as a divisor
+/// of the keys' bytes, and a cap.
 const GAPS: (u64, u64) = (32, 8 << 20);
-/// What the log keeps until its next sync, and the buffers of snapshots. A part, and the most bytes.
+/// What the log keeps until its next sync, and the buffers of snapshots. Given as a divisor of the
+/// keys' bytes, and a cap.
 const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
 
 fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
@@ -52,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_heap_pays_for_little_more_than_its_pages() {
+    fn overhead_of_a_large_heap_is_mostly_that_of_its_pages() {
         let mib = |dataset: u64, has_log| allowance_bytes(dataset << 20, has_log) >> 20;
         assert_eq!([mib(0, true), mib(200, false), mib(200, true)], [0, 10, 17]);
         assert_eq!([mib(10_000, false), mib(10_000, true)], [208, 215]);

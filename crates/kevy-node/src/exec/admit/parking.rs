@@ -18,10 +18,10 @@ use std::time::Duration;
 
 /// How often sessions try a stalled store.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
-/// How often they try such a scope, beside each change of the view.
+/// How often sessions retry a scope that changes its writer, beside each change of the view.
 const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often they look for the new primary.
+/// How often sessions look for the new primary.
 const SUCCESSOR_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The sessions of one shard that wait for any store to open.
@@ -30,7 +30,7 @@ pub(in crate::exec) struct Parking {
     parked: Vec<Slot>,
     /// The name of the shared claims that are being collected for them.
     opening: Option<TransactionId>,
-    /// Those that wait for a stalled store.
+    /// The sessions that wait for a stalled store.
     stalled: Vec<Slot>,
     retry_at: Option<Instant>,
     is_retrying: bool,

@@ -77,8 +77,8 @@ impl Shard {
 
     /// What happens to keys whose time has come, when nothing special is going on.
     pub(in crate::exec) fn expiry_mode(&self) -> ExpiryMode {
-        // What is being loaded is not yet the state of anybody: on a replica it never expires by itself, and a primary's replicas
-        // have to be told.
+        // No key is removed during loading: a replica never expires keys itself, and a primary must
+        // replicate each removal.
         if self.durability.is_starting()
             || self.clients.has_pause()
             || self.writes_nothing()
@@ -109,7 +109,7 @@ impl Shard {
     }
 }
 
-/// Whether a request changes something, or is heard of elsewhere.
+/// Whether a request writes or publishes, so that a write pause holds it.
 fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> bool {
     let flags = found.handler.flags();
     if flags.kind() == Kind::Exec {

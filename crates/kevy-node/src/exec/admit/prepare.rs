@@ -22,17 +22,17 @@ use kevy_proto::resp::Args;
 // Every request compares this several times, and a tag of its own is cheaper than a niche.
 #[repr(u8)]
 pub(in crate::exec) enum Next {
-    /// It runs as a unit, whose latches are held.
+    /// The request runs as a unit, whose latches are held.
     Unit,
-    /// It runs, and needs no latch.
+    /// The request runs, and needs no latch.
     Unlatched,
-    /// A script is slow: it is refused, unless it is allowed beside one.
+    /// A slow script is running. The request is refused, unless its command is allowed then.
     Busy,
-    /// It stays in the session's input.
+    /// The request waits in the session's input.
     Wait,
-    /// It is to be queued for its store, with the rest of the pipeline.
+    /// The request is to be queued for its store, with the rest of the pipeline.
     Batch(Handoff),
-    /// It goes to the member at this place in the table.
+    /// The request is forwarded to the member with this index.
     Forward(usize),
 }
 
@@ -171,7 +171,8 @@ impl Shard {
         {
             return Ok(Next::Unit);
         }
-        // Otherwise the first call of each script would hold all stores.
+        // Analyze the script before it runs. Otherwise the first call of each script would hold all
+        // stores.
         if command.flags.contains(Flags::RUNS_SCRIPT)
             && !self.stores.is_exclusive()
             && self.may_batch(session)
@@ -335,7 +336,7 @@ impl Shard {
                 return Err(Unavailable::Stalled);
             }
             (Kind::Exclusive, None) => self.acquire_all_for(Exclusive::Command)?,
-            // The permit orders them with scripts and transactions.
+            // The permit orders pub/sub commands with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
         }

@@ -130,7 +130,8 @@ impl Shard {
             Handler::Engine(row) => self.refusal_of_replication(row.is_write()),
             Handler::Node(row) if row.flags.contains(Flags::LOADING) => None,
             Handler::Node(row) if row.is_write() => self.refusal_of_replication(true),
-            // The only way on after a snapshot that could not be loaded.
+            // `REPLICAOF` stays allowed: it is the only way to recover from a snapshot that could
+            // not be loaded.
             Handler::Node(row) if row.kind() == Kind::ReplicaOf && self.follows_redis() => None,
             Handler::Node(_) => self.refusal_while_hidden(),
         };

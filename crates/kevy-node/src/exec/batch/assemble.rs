@@ -15,7 +15,8 @@ use smallvec::{SmallVec, smallvec};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// More would push the first out of the cache before they are copied.
+/// How many bytes of replies are prefetched. More would push the first out of the cache before they
+/// are copied.
 const FETCHED_BYTES: usize = 128 * 1024;
 
 impl Shard {
@@ -124,7 +125,7 @@ impl Shard {
             };
             let (index, calls) = (alike[0].index.into(), (alike.len() - refused) as u64);
             self.metrics.stats().count_calls(index, calls);
-            // No part runs these.
+            // No part runs `MULTI` and `EXEC`, so they are counted here.
             if matches!(alike[0].reply, Reply::Multi(_) | Reply::Exec) {
                 self.metrics
                     .count_duration(&self.env, index, Duration::ZERO, calls);
@@ -167,7 +168,7 @@ impl Shard {
 }
 
 impl Batch {
-    /// What came of the parts of a pipeline.
+    /// The replies of a pipeline's parts.
     fn replies(&self, pipeline: &Pipeline) -> impl Iterator<Item = &Replies> {
         pipeline
             .cursors
@@ -181,7 +182,7 @@ impl Batch {
         out: &mut BytesMut,
         attached: &mut Vec<Attachment>,
     ) {
-        /// What is encoded here is the same in all versions.
+        /// What is encoded here is the same in all RESP versions.
         const VERSION: RespVersion = RespVersion::V2;
         let mut cursors: SmallVec<[_; 8]> = smallvec![Cursor::default(); self.parts.len()];
         for (store, first) in &pipeline.cursors {
@@ -208,7 +209,7 @@ impl Batch {
                     if how == Join::Sum {
                         Encoder::new(out, VERSION).integer(replies.map(number).sum());
                     } else {
-                        // The shares of an `MSET` all say the same.
+                        // All shares of an `MSET` have the same reply, so the last one is used.
                         out.extend_from_slice(replies.fold(&[], |_, reply| reply));
                     }
                 }

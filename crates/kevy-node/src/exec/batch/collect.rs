@@ -18,10 +18,11 @@ use kevy_proto::resp::{Args, Decoder, Span, reserve_rounded};
 use kevy_proto::slot::{SlotMap, slot_of};
 use smallvec::SmallVec;
 
-/// At this cost, or so many bytes, a session's requests in one batch end. Others wait behind them.
+/// The limits on the cost and bytes of one session's requests in a batch, since other sessions wait
+/// behind them.
 const PIPELINE_COST: usize = 2048;
 const PIPELINE_BYTES: usize = 128 * 1024;
-/// What a script costs more than a lookup.
+/// The extra cost of a script, in key lookups.
 const SCRIPT_COST: usize = 3;
 
 /// How a batch runs.
@@ -252,7 +253,8 @@ impl Shard {
 }
 
 impl Collector<'_> {
-    /// `positions` are those of its keys, if it needs several together.
+    /// Adds a request to the parts of its stores. `positions` are those of its keys, if it needs
+    /// several together.
     fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) -> Reply {
         let reply = match request.traits.class {
             class @ (Class::OneKey | Class::Together | Class::Script) => {

@@ -31,7 +31,8 @@ struct Progress {
 }
 
 impl Shard {
-    /// Outside of units: runs the parts of a store unless another shard has latched it. Returns whether it has not.
+    /// Outside of units: runs the parts of a store unless another shard has latched it. Returns
+    /// whether it ran them.
     pub(crate) fn try_run_parts(&mut self, id: ShardId) -> bool {
         let is_latched = !self.env.is_contended(&[id]) && self.stores.try_latch(id);
         if is_latched {
@@ -50,7 +51,8 @@ impl Shard {
         }
     }
 
-    /// Leaves a unit that is being prepared as it was, except that its time is not before that of the parts.
+    /// Runs the first `count` parts of a store. Leaves a unit that is being prepared as it was,
+    /// except that its time is not before that of the parts.
     #[inline(never)]
     pub(in crate::exec) fn run_first_parts(&mut self, id: ShardId, count: usize) {
         let exec = &mut self.exec;
@@ -138,7 +140,8 @@ impl Shard {
         if part.stamp.sender != self.env.id() {
             fetch(&part.steps);
             fetch(&part.arguments);
-            // With more stores, most of the input is that of other parts.
+            // Prefetch the input only with two stores. With more, most of it belongs to other
+            // parts.
             if self.shards() == 2 {
                 fetch(&part.stamp.input);
             }
@@ -189,7 +192,8 @@ impl Shard {
         replies: &mut Replies,
     ) {
         let (id, input) = (part.store, &part.stamp.input[..]);
-        // The invalidation of an evicted key could not pass the replies of a caller that tracks it.
+        // Do not evict for a tracking caller: the invalidation could not be ordered among its
+        // replies.
         let mut may_evict =
             part.writes && !caller.tracks && self.env.settings().server.maxmemory > 0;
         let mut limit = ReplyLimit {

@@ -28,13 +28,15 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) {
-        // Otherwise pipelines of such requests would keep each other out of batches for good.
+        // A request that was handed back is not announced. Otherwise pipelines of such requests
+        // would keep each other out of batches for good.
         if session.handed_back.is_none() && self.may_take_long(found, args) {
             self.stores.hold_for_long();
         }
     }
 
-    /// The same for a part that is about to run, and whose sender may have found the store latched and could not look at the values.
+    /// Announces a part that is about to run if it may take long. Its sender may have found the
+    /// store latched and could not look at the values.
     #[inline(never)]
     pub(super) fn announce_part_if_long(&mut self, part: &Part) {
         let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));

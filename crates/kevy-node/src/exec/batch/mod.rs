@@ -51,7 +51,7 @@ use std::sync::atomic::AtomicBool;
 const FULL_COST: usize = 128;
 /// With so many connections to read, a turn collects their single requests in common batches. Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
-/// The same if some active shards accept no connections.
+/// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
 /// Above so many active shards a pipeline alone gives parts that cost more than they save. They pay from this cost on.
 const FEW_SHARDS: u16 = 4;
@@ -69,20 +69,21 @@ pub struct Pipelines(Box<Part>);
 /// The batches of one shard's sessions. A session is in one of them at most.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    /// It is not empty, and has no place in the order yet.
+    /// The batch that is being filled. It is not empty, and has no place in the order yet.
     open: Option<Batch>,
-    /// Those that miss a part. The last is not `None`.
+    /// The batches that still wait for a part. The last is not `None`.
     submitted: Vec<Option<Batch>>,
     spare: Vec<Batch>,
-    /// Their parts that have run.
+    /// The parts of submitted batches that have run.
     returned: VecDeque<Box<Part>>,
     /// Sessions that wait no more.
     released: VecDeque<Slot>,
     /// More connections are about to be read, whose pipelines can join the open batch.
     expects_more: bool,
-    /// They are so many that single requests join it too.
+    /// So many connections are readable that even single requests join the open batch.
     is_gathering: bool,
-    /// With many active shards: how long a pipeline must be for such pipelines of all those connections to fill the parts.
+    /// With many active shards: the pipeline length at which the readable connections together fill
+    /// the parts.
     filling_requests: Option<usize>,
     /// The shards have fewer cores than there are of them, so no work gains by going to another.
     shares_cores: bool,
@@ -92,7 +93,7 @@ pub(super) struct Batches {
     pub(super) route: Route,
     /// The version of the scripts before the last requests were selected.
     script_version: u64,
-    /// Buffers, kept for their memory.
+    /// Scratch buffers, kept to reuse their allocations.
     positions: Vec<usize>,
     spans: Vec<Span>,
 }
@@ -117,7 +118,7 @@ struct Batch {
     extra_cost: usize,
     /// It has a request that is refused at `maxmemory`.
     grows: bool,
-    /// The version of the scripts before its first one was selected.
+    /// The version of the script cache before the batch's first script was selected.
     script_version: Option<u64>,
     /// If it is delegated: once this is set, no further script of it begins.
     recall: Option<Arc<AtomicBool>>,
@@ -161,7 +162,7 @@ struct Request {
 enum Reply {
     /// The next reply of this store.
     Whole(ShardId),
-    /// Those of so many sources.
+    /// The joined replies of this many stores.
     Joined(Join, u16),
     /// All that precedes the replies of a transaction of so many commands.
     Multi(u16),
@@ -208,7 +209,7 @@ impl Batches {
             .unwrap_or(self.submitted.len())
     }
 
-    /// The same place, which exists afterwards.
+    /// As `next_place`, and grows the table if necessary.
     fn free_place(&mut self) -> usize {
         let place = self.next_place();
         if place == self.submitted.len() {

@@ -17,13 +17,14 @@ use std::time::Duration;
 /// The largest reply buffer that is kept for reuse.
 const KEPT_BYTES: usize = 256 * 1024;
 
-/// It belongs to one shard at a time: the sender, then whoever runs it, then the sender again.
+/// One store's share of a batch. It belongs to one shard at a time: the sender, then whoever runs
+/// it, then the sender again.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
-    /// It has no steps and no sender, and only does this.
+    /// Set if the part does internal work. It then has no steps and no sender.
     pub(super) chore: Option<Chore>,
     /// The arguments of all steps, in order.
     pub(super) arguments: Vec<Argument>,
@@ -33,7 +34,7 @@ pub(crate) struct Part {
     pub(super) transactions: Vec<Range<u32>>,
     /// How many replies there are beyond one for each step.
     pub(super) extra_replies: usize,
-    /// The same for [`Part::cost`].
+    /// What is added to the number of steps in [`Part::cost`].
     pub(super) extra_cost: usize,
     /// It has a request that would hold up the sender, and so is worth waking an inactive owner for.
     pub(super) is_slow: bool,
@@ -42,7 +43,7 @@ pub(crate) struct Part {
     pub(super) writes: bool,
     /// Other parts count on it, so it cannot be refused.
     pub(super) has_shares: bool,
-    /// A pipeline of it writes and has several stores, whose parts must commit in one epoch.
+    /// One of its pipelines writes and has several stores, whose parts must commit in one epoch.
     pub(super) needs_pin: bool,
     pub(super) replies: Replies,
 }
@@ -70,7 +71,7 @@ pub(super) struct Stamp {
     pub(super) ticket: Option<Arc<Ticket>>,
     /// As [`Dependencies::view`].
     pub(super) view: Option<u64>,
-    /// As in its batch.
+    /// The batch's recall flag: once it is set, no further delegated script begins.
     pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
@@ -99,7 +100,7 @@ pub(super) struct Step {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Argument {
     offset: u16,
-    /// With [`Argument::KEY`].
+    /// The length, combined with the flag [`Argument::KEY`].
     length: u16,
 }
 
@@ -160,7 +161,7 @@ pub(super) struct Caller {
     pub(super) longest_reply_bytes: usize,
 }
 
-/// What came of a part.
+/// The results of running a part.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     /// The process has stopped in the middle of a script. There are no replies, and nothing was logged.
@@ -172,7 +173,7 @@ pub(super) struct Replies {
     pub(super) dependencies: Dependencies,
     /// The requests that did not run, by their starts.
     pub(super) refused: Vec<u32>,
-    /// Those for the slow log.
+    /// The requests for the slow log: their starts and durations.
     pub(super) slow: Vec<(u32, Duration)>,
     /// The pipelines whose replies were cut at their output limit.
     pub(super) overflowed: Vec<usize>,

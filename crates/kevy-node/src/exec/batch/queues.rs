@@ -18,7 +18,7 @@ pub(crate) struct Queues<T>(Box<[CachePadded<Queue<T>>]>);
 #[derive(Debug)]
 struct Queue<T> {
     parts: Mutex<VecDeque<T>>,
-    /// Changed only under the lock. It includes a part that is being added.
+    /// The queue's length, changed only under the lock. It includes a part that is being added.
     len: AtomicUsize,
 }
 
@@ -104,7 +104,7 @@ impl<T> Queues<T> {
     }
 
     fn lock(&self, store: ShardId) -> MutexGuard<'_, VecDeque<T>> {
-        // A panic ends the process.
+        // Poisoning is ignored, because a panic ends the process.
         let parts = self.0[store.index()].parts.lock();
         parts.unwrap_or_else(PoisonError::into_inner)
     }

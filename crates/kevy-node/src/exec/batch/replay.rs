@@ -31,9 +31,9 @@ const LONG_EFFECT_BYTES: usize = 256 * 1024;
 /// What effects are applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// The keys, which nobody reads yet.
+    /// The live keys during the start, when no client reads them yet.
     Start,
-    /// Keys that will replace them.
+    /// A second keyspace that will replace the live one.
     Beside(Replacement),
     /// The keys of a replica. Their readers wait for this epoch, and their observers are told.
     Stream(u64),
@@ -330,7 +330,8 @@ impl Shard {
     }
 
     fn carry_out_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
-        // What was alive when an effect was made must be alive when it is applied.
+        // Expiry is off during a replay: a key that existed when the effect was made must still
+        // exist.
         let keyspace = target.keyspace(self.stores.get(id));
         let mode = keyspace.expiry_mode();
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
@@ -477,7 +478,7 @@ fn apply_received(
 ) -> bool {
     let (store, effects) = stores.with_effects(id);
     if store.keyspace.has_stagings() {
-        // They are left from this node's time as the primary.
+        // These staged renames are left from this node's time as the primary.
         store.keyspace.note_for_stagings(effect);
     }
     let (database, request) = split_effect(effect);

@@ -156,7 +156,8 @@ impl Shard {
         is_admitted
     }
 
-    /// Such a mutant is to be caught by what clients see, not by the log's assertion.
+    /// Whether an injected bug reorders parts. The simulator must catch it by what clients see, not
+    /// by the log's assertion.
     fn breaks_order(&self) -> bool {
         self.env.is_mutant(Mutation::OppositeOrders)
             || self.env.is_mutant(Mutation::HalfVisibleBatch)
@@ -186,7 +187,8 @@ impl Shard {
         }
     }
 
-    /// Its sessions run their requests one by one, which gives each its own refusal or wait.
+    /// Returns a batch's requests to their sessions, which run them one by one, which gives each
+    /// its own refusal or wait.
     #[cold]
     pub(super) fn hand_back(&mut self, batch: Batch) {
         self.hand_back_for(batch, Route::Refused);

@@ -187,7 +187,7 @@ impl Shard {
             backlog_bytes: limits.replica.hard_bytes,
             ..options
         };
-        // As any read, it shows nothing that a crash or a failover could still undo.
+        // Like any read, the dump waits until no crash or failover can undo what it shows.
         for id in self.env.all_shards() {
             self.depend_on(id);
         }
@@ -208,7 +208,8 @@ impl Shard {
             .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
     }
 
-    /// Nothing in a file would tell that it lacks the writes of hours. `kevy backup` recognizes this error by the name of its flag.
+    /// Refuses a backup of a stale copy, since the file would not show that it lacks writes.
+    /// `kevy backup` recognizes this error by the name of its flag.
     fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
         let is_link_down = self.role().is_link_down();
         let reason = self
@@ -253,7 +254,7 @@ impl Shard {
         }
     }
 
-    /// The backup of a replica that has no data yet would pass for that of an empty primary.
+    /// Whether this replica has no data yet. Its backup would pass for that of an empty primary.
     fn awaits_first_copy(&mut self) -> bool {
         self.role().was_never_current()
             && self

@@ -1,4 +1,4 @@
-//! `CLIENT UNBLOCK`: what ends waiting that no key ends.
+//! `CLIENT UNBLOCK`, which ends the wait of a blocked client.
 
 use super::{Answered, Outcome, integer, is};
 use crate::clients::Session;

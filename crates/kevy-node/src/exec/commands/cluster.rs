@@ -301,7 +301,7 @@ fn get_keys_in_slot(
         return Ok(Outcome::Replied);
     }
     let finish = Finish::new(|_, _, answers, reply| {
-        // Only the owner of the slot has any.
+        // Only the owner of the slot has keys in it.
         let keys: Vec<Vec<u8>> = answers.into_iter().flat_map(Answer::keys).collect();
         reply.array(keys.len());
         keys.iter().for_each(|key| reply.bulk(key));

@@ -186,7 +186,7 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     if columns.flags.contains(Flags::MOVABLEKEYS)
         || matches!(columns.keys, Keys::None | Keys::Range { .. })
     {
-        // As declared.
+        // The row's flags need no addition.
     } else {
         flags.push("movablekeys");
     }
@@ -407,7 +407,7 @@ type Both = [Uses; 2];
 /// The keys of the command that stands behind `COMMAND GETKEYS`, and how it uses the first one and the others.
 fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both), ErrorReply> {
     let inner = args.skip(2);
-    // That there are no keys to find is said before how many arguments are wrong.
+    // The error for a command without keys takes precedence over that for a wrong arity.
     let (described, arity_fits) = match shard.commands.find(inner) {
         Ok(found) => (shard.commands.all().get(found.index), true),
         Err(ErrorReply::WrongArity(name)) => (named(shard, name.as_bytes()), false),

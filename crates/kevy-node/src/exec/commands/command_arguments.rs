@@ -29,7 +29,7 @@ pub(super) struct Argument {
     parts: Vec<Self>,
 }
 
-/// Those of the command with this full name.
+/// The arguments of the command with this full name.
 pub(super) fn of(name: &str) -> Vec<Argument> {
     let mut lines = SYNTAX.lines().filter_map(|line| line.split_once(": "));
     let line = lines.find(|(names, _)| names.split(' ').any(|own| own == name));
@@ -101,7 +101,7 @@ fn single(rest: &mut &'static str) -> Argument {
     }
 }
 
-/// One part stands for itself.
+/// Groups `parts` into one argument. A single part is returned as it is.
 fn group(kind: &'static str, parts: Vec<Argument>) -> Argument {
     <[_; 1]>::try_from(parts).map_or_else(
         |parts| Argument {
@@ -114,7 +114,7 @@ fn group(kind: &'static str, parts: Vec<Argument>) -> Argument {
     )
 }
 
-/// Replies the list.
+/// Writes the arguments as `COMMAND DOCS` shows them.
 pub(super) fn describe(arguments: &[Argument], reply: &mut Encoder<'_>) {
     reply.array(arguments.len());
     for argument in arguments {

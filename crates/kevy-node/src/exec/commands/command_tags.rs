@@ -20,7 +20,7 @@ const UPDATE: Uses = &["RW", "update"];
 const POP: Uses = &["RW", "access", "delete"];
 const DELETE: Uses = &["RM", "delete"];
 
-/// In the order in which Redis lists them.
+/// The ACL categories, in the order in which Redis lists them.
 const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast \
     slow blocking dangerous connection transaction scripting";
 
@@ -51,7 +51,7 @@ pub(super) fn uses(flags: Flags) -> [Uses; 2] {
     }
 }
 
-/// The same for one request, whose options may narrow that.
+/// As `uses`, for one request, whose options may narrow the flags.
 pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
     let has = |option| args.skip(2).iter().any(|arg| is(arg, option));
     match flags.kind() {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn options_decide_where_they_may() {
+    fn options_narrow_the_key_flags() {
         for (text, expected) in [
             ("set k v", [OVERWRITE; 2]),
             ("set k v GET", [CHANGE; 2]),

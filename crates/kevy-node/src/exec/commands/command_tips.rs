@@ -37,7 +37,7 @@ const TIPS: [(&[&str], &str); 18] = [
     (&[BY_KEY, ALL_SUCCEED], "mset msetex"),
 ];
 
-/// Those of the command with this full name.
+/// The tips of the command with this full name.
 pub(super) fn of(name: &str, env: &Env) -> Vec<&'static str> {
     let row = TIPS
         .iter()

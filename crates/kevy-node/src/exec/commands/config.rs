@@ -160,7 +160,8 @@ fn rewrite(
         rewrite_file(shard)?;
         return ok(session, reply);
     }
-    // In a transaction it waits its turn among the questions, so that it saves the role of a `REPLICAOF` before it.
+    // In a transaction the rewrite waits its turn among the questions, so that it saves the role of
+    // a `REPLICAOF` before it.
     let finish = Finish::new(|shard, _, _, reply| match rewrite_file(shard) {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error),
@@ -195,7 +196,7 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
 impl Shard {
     /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
     pub(crate) fn configure(&mut self, mut settings: Settings) {
-        // That changes when the log begins or ends.
+        // `appendonly` changes only when the log actually begins or ends.
         settings.persistence.aof = self.env.settings().persistence.aof;
         let log_level = settings.server.loglevel;
         if log_level != self.env.settings().server.loglevel

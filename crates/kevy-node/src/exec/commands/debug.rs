@@ -236,7 +236,7 @@ fn log(_: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMu
     ok(session, reply)
 }
 
-/// How long the pattern takes is of interest, not what comes out.
+/// `DEBUG STRINGMATCH-LEN`, which exists to test how long a pattern takes to match.
 fn match_long(
     _: &mut Shard,
     session: &mut Session,
@@ -250,7 +250,7 @@ fn match_long(
     Ok(Outcome::Replied)
 }
 
-/// A value of each type, as Redis's own.
+/// `DEBUG PROTOCOL`: replies with Redis's sample value of a RESP type.
 fn protocol(
     _: &mut Shard,
     session: &mut Session,

@@ -124,7 +124,8 @@ impl<'a> Differences<'a> {
         Self(rows)
     }
 
-    /// Words behind the name of a container name a subcommand.
+    /// Links to the sections that name `command`. Words behind the name of a container name a
+    /// subcommand.
     fn links(&self, command: &str, is_container: bool) -> String {
         let named = self.0.iter().filter(|(cell, _)| {
             quoted(cell).any(|text| match text.strip_prefix(command) {

@@ -47,7 +47,7 @@ const SECTIONS: [(&str, bool, Section); 15] = [
     ("members", false, topology::members),
 ];
 
-/// Those of the Sentinel port.
+/// The sections of the Sentinel port.
 const SENTINEL_SECTIONS: [(&str, bool, Section); 5] = [
     ("server", true, server),
     ("clients", true, clients),
@@ -127,7 +127,7 @@ pub(super) struct Total {
 }
 
 impl Total {
-    /// Of the answers of all shards.
+    /// Collects the summaries from the answers of all shards.
     pub(super) fn of(answers: Vec<Answer>) -> Self {
         let summaries = answers.into_iter().filter_map(|answer| match answer {
             Answer::Summary(summary) => Some(*summary),
@@ -149,7 +149,7 @@ impl Total {
         self.summaries.iter()
     }
 
-    /// A number, added up.
+    /// Sums one figure over all shards.
     pub(super) fn sum(&self, number: impl Fn(&Summary) -> u64) -> u64 {
         self.summaries.iter().map(number).sum()
     }

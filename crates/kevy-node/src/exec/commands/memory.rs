@@ -70,7 +70,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 const EMPTY_BYTES: u64 = 5 << 20;
 const EMPTY: &str = "There is too little data to judge memory use.\n";
 const HEALTHY: &str = "Memory use is near its peak. MEMORY STATS has the figures.\n";
-/// The peak is high from this part of what is used on.
+/// The peak counts as high from this multiple of the used memory on.
 const PEAK_FACTOR: f64 = 1.5;
 
 /// A number of `MEMORY STATS`.
@@ -242,7 +242,7 @@ fn doctor(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answ
     Ok(Outcome::Ask(Query::Summary { histograms: false }, finish))
 }
 
-/// Does now what the host does from time to time.
+/// `MEMORY PURGE`: releases free memory now, which the host otherwise does periodically.
 fn purge(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMut) -> Answered {
     if let Some(reclaimer) = shard.stores.reclaimer() {
         reclaimer.purge();

@@ -129,7 +129,7 @@ pub(crate) fn ok(session: &Session, reply: &mut BytesMut) -> Answered {
     Ok(Outcome::Replied)
 }
 
-/// How shards fare, of their answers.
+/// Extracts the diagnostics from the shards' answers.
 fn observed(answers: Vec<Answer>) -> Vec<Observed> {
     answers.into_iter().filter_map(Answer::observed).collect()
 }
@@ -142,7 +142,7 @@ pub(crate) fn help(session: &Session, reply: &mut BytesMut, lines: &[&str]) -> A
     Ok(Outcome::Replied)
 }
 
-/// The text of an argument, for names and options; not UTF-8 is none of ours.
+/// The text of an argument, for names and options; empty if it is not UTF-8.
 fn text(arg: &[u8]) -> &str {
     std::str::from_utf8(arg).unwrap_or_default()
 }

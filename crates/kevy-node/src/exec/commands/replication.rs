@@ -220,7 +220,7 @@ fn wait(
              configured to be writable (which is not the default) writes to replicas are just local and are not propagated.",
         ));
     }
-    // Within `EXEC` the session waits already: what is known here is all there is to say.
+    // A command within `EXEC` cannot block, so it replies with the current state.
 
     if session.state == State::Blocked {
         let count = shard.good_replicas() + current_followers(shard, session);
@@ -376,7 +376,7 @@ impl Shard {
         self.role().streams() || self.stores.redis_feed().generation() > 0
     }
 
-    /// The end of their stream, if this server has no other.
+    /// The end of the stream for Redis replicas, if this server has no other.
     pub(super) fn offset_for_redis(&self) -> Option<u64> {
         let open = self.stores.redis_feed().lock_current();
         open.filter(|_| !self.role().streams())
@@ -393,7 +393,7 @@ impl Shard {
         }
     }
 
-    /// Where writes go.
+    /// The `MISDIRECTED` error, which names the writer.
     pub(crate) fn misdirected(&self) -> ErrorReply {
         let standing = self.replication_report().standing;
         let text = match &standing {
@@ -412,7 +412,7 @@ impl Shard {
         ErrorReply::Other(text.into())
     }
 
-    /// What others are told to connect to.
+    /// The host name that this server announces.
     fn announced_host(&self) -> String {
         let announced = &self.env.settings().cluster.announce_host;
         announced.clone().unwrap_or_else(|| "127.0.0.1".into())

@@ -219,7 +219,7 @@ fn member(name: &[u8]) -> Result<NodeId, ErrorReply> {
     id.ok_or_else(|| ErrorReply::quoting("ERR '", name, "' is not a valid node id"))
 }
 
-/// Who waits for a move waits alone.
+/// Refuses a move within `EXEC`, which cannot block.
 fn refuse_in_transaction(session: &Session) -> Result<(), ErrorReply> {
     if session.state == State::Blocked {
         return Err(ErrorReply::text("ERR a scope cannot be moved inside MULTI"));

@@ -168,7 +168,7 @@ fn shutdown(
             _ => return Err(ErrorReply::Syntax),
         }
     }
-    // In the middle of a script only what ends it goes.
+    // During a slow script only `SHUTDOWN NOSAVE` is allowed.
     let scripts = &shard.env.config().process.scripts;
     if let Some(script) = scripts.first() {
         if save != Some(false) {

@@ -183,7 +183,7 @@ impl Options {
         Ok(())
     }
 
-    /// What is listened for: everything if nothing is said.
+    /// The prefixes to track. Without any, the empty prefix matches all keys.
     fn listened(&self) -> Vec<Bytes> {
         if self.prefixes.is_empty() {
             vec![Bytes::new()]
@@ -232,7 +232,7 @@ fn overlaps(one: &[u8], which: &str, other: &[u8]) -> ErrorReply {
 }
 
 impl Shard {
-    /// Takes back what the shards were told for a session whose wish was refused.
+    /// Restores the session's earlier prefixes on all shards after a refused `CLIENT TRACKING`.
     fn listen_as_before(&mut self, session: &Session) {
         self.broadcast(|| Message::StopListening(session.id));
         if let Some(tracking) = &session.tracking

@@ -48,11 +48,11 @@ pub enum Message {
     Surveyed(Box<Survey>),
     /// From shard 0: the data is loaded, and the log is open.
     Opened,
-    /// The sender knows that.
+    /// The sender knows that the log is open.
     Ready,
-    /// Something about the shard itself, for the control plane.
+    /// A query that the receiver answers with `Told`.
     Ask(TransactionId, Query),
-    /// The answer.
+    /// The answer to a query.
     Told(TransactionId, Box<Answer>),
     /// No shard sends this any more: invalidations are mail.
     Invalidate(Vec<Invalidation>),
@@ -62,13 +62,13 @@ pub enum Message {
     StopListening(ConnectionId),
     /// The sender has one monitor less.
     MonitorLeft,
-    /// Something for the node, which lives on shard 0.
+    /// A message for the node's replication control, on shard 0.
     ToNode(Box<NodeMessage>),
-    /// Something that the node has the shards do.
+    /// An instruction from the node's replication control.
     FromNode(Box<ShardMessage>),
     /// Something about scopes.
     Scope(Box<ScopeMessage>),
-    /// Nobody waits for the answer to a question any more that replicas are to answer.
+    /// Cancels a query that waits for replicas.
     StopAsking(TransactionId),
 
     #[doc(hidden)]
@@ -179,7 +179,7 @@ pub struct Lock {
     pub transaction: TransactionId,
     /// What is to be locked.
     pub claim: Claim,
-    /// Whether to queue if they are not free.
+    /// Whether to queue if the locks are not free.
     pub wait: bool,
     /// Whether the command may need more memory.
     pub grows: bool,

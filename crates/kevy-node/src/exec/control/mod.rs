@@ -29,12 +29,12 @@ pub(crate) enum ControlMessage {
     PrepareShutdown(TransactionId),
     /// Writes are paused; whether a connected replica lacks something.
     ShutdownPrepared(TransactionId, bool),
-    /// End that pause.
+    /// End the pause of writes that `PrepareShutdown` began.
     ShutdownAborted,
     /// Let clients' writes wait for a handover; `WritesHeld` answers.
     HoldWrites,
     WritesHeld,
-    /// Begin or end such a wait.
+    /// Begin or end holding clients' writes for a handover.
     Hold(bool),
     /// A handover has ended: end the wait, and disconnect the clients.
     ReleaseClients,
@@ -80,13 +80,14 @@ pub(crate) enum ControlRequest {
 pub(crate) enum KeepRequest {
     /// Write the RDB file.
     Save,
-    /// The same with writes paused, and then shut down; if that is forced, also after a failure.
+    /// Write the RDB file with writes paused, and then shut down; if that is forced, also after a
+    /// failure.
     Shutdown { is_forced: bool },
     /// Switch the log on or off.
     Log(bool),
 }
 
-/// What every shard does for that.
+/// A step that every shard takes for a `KeepRequest`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KeepPhase {
     /// Let writes wait.

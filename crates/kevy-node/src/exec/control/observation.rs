@@ -1,5 +1,4 @@
-//! What the control plane asks shards about how they fare, and what they answer: slow log, latencies, and what `DEBUG` has them
-//! do.
+//! Diagnostic queries to shards and their answers: the slow log, latencies and `DEBUG` actions.
 
 use crate::metrics::{Event, Histograms, Latencies, SlowRequest};
 use crate::shard::Shard;
@@ -8,7 +7,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::slot::slot_of;
 use std::time::Duration;
 
-/// A question about how a shard fares, or something that `DEBUG` has it do.
+/// A diagnostic query to a shard, or a `DEBUG` action.
 #[derive(Clone, Debug)]
 pub enum Observation {
     /// So many of the newest entries of the slow log.
@@ -27,9 +26,9 @@ pub enum Observation {
     Sleep(Duration),
     /// Create those of the keys `<prefix>:0` to `<prefix>:<count - 1>` that it owns and has not.
     Populate {
-        /// How many in the whole process.
+        /// The number of keys over all shards.
         count: u64,
-        /// What they begin with.
+        /// The prefix of the keys.
         prefix: Vec<u8>,
         /// How long their values are; `None`: as long as need be.
         value_bytes: Option<usize>,
@@ -41,7 +40,7 @@ pub enum Observation {
 pub enum Observed {
     /// Entries of the slow log, newest first.
     SlowRequests(Vec<SlowRequest>),
-    /// How many.
+    /// The length of the slow log.
     Count(usize),
     /// Its latency events.
     Latencies(Latencies),

@@ -24,13 +24,13 @@ pub enum Query {
     },
     /// Its sessions (`CLIENT LIST`).
     Clients(ClientFilter),
-    /// Close its sessions that suit (`CLIENT KILL`).
+    /// Close its sessions that match the filter (`CLIENT KILL`).
     Kill(ClientFilter),
     /// Unblock this session, with an error or as if its time were over (`CLIENT UNBLOCK`).
     Unblock(ConnectionId, bool),
     /// Take these settings (`CONFIG SET`).
     Configure(Box<Settings>),
-    /// How it fares, or something that `DEBUG` has it do.
+    /// A diagnostic query, or a `DEBUG` action.
     Observe(Observation),
     /// Set counters back (`CONFIG RESETSTAT`).
     ResetStats,
@@ -53,16 +53,16 @@ pub enum Query {
     Track {
         /// Who listens.
         connection: ConnectionId,
-        /// For what.
+        /// The prefixes to track.
         prefixes: Vec<Bytes>,
-        /// Who is to be told.
+        /// The connection that gets the invalidations instead.
         redirect: Option<ConnectionId>,
     },
     /// A shard has one more monitor (`MONITOR`).
     MonitorJoined(ShardId),
     /// Let requests wait (`CLIENT PAUSE`).
     Pause(PauseMode, Instant),
-    /// Let them go on (`CLIENT UNPAUSE`).
+    /// End the pause (`CLIENT UNPAUSE`).
     Unpause,
     /// Keep this script, which compiles (`SCRIPT LOAD`).
     LoadScript(Bytes),
@@ -72,14 +72,14 @@ pub enum Query {
     Save(SaveKind, bool),
     /// Read all keys back from disk, after a snapshot or as it is; answer (with 1 if that failed) when it has been done.
     Reload {
-        /// Whether after a snapshot.
+        /// Whether a snapshot is taken first.
         saves: bool,
     },
-    /// Become something to other nodes; shard 0 answers when it is done.
+    /// Change the replication role; shard 0 answers when it is done.
     ChangeRole(RoleWish),
     /// Do something about scopes; shard 0 answers when it is done.
     Scopes(ScopeRequest),
-    /// Wait for replicas, until then at the latest; what has come of it.
+    /// Wait for replicas until the deadline, and answer with the result.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
     /// Retired: it is answered as `AwaitReplicas`.
     AwaitFollowers(
@@ -95,17 +95,17 @@ pub enum Answer {
     Summary(Box<Summary>),
     /// Its sessions: id and line.
     Clients(Vec<(u64, String)>),
-    /// How many it did something to.
+    /// The number of sessions, keys or other items that the query concerned.
     Count(usize),
-    /// How many, for each of what was asked about.
+    /// One count for each item in the query.
     Counts(Vec<usize>),
     /// Keys, or names of channels.
     Keys(Vec<Vec<u8>>),
-    /// How it fares.
+    /// The answer to a diagnostic query.
     Observed(Box<Observed>),
-    /// It could not be done.
+    /// The query failed.
     Failed(ErrorReply),
-    /// It was done.
+    /// The query succeeded and has no result.
     Done,
 }
 
@@ -170,7 +170,7 @@ impl Answer {
         }
     }
 
-    /// What it tells about how the shard fares.
+    /// The diagnostics, if the answer has any.
     pub(crate) fn observed(self) -> Option<Observed> {
         match self {
             Self::Observed(observed) => Some(*observed),
@@ -178,7 +178,7 @@ impl Answer {
         }
     }
 
-    /// Why it could not be done.
+    /// The error, if the query failed.
     pub(crate) fn failure(self) -> Option<ErrorReply> {
         match self {
             Self::Failed(error) => Some(error),
@@ -201,11 +201,11 @@ impl Answer {
 pub struct ClientFilter {
     /// These ids; all if empty.
     pub ids: Vec<u64>,
-    /// This address.
+    /// Only the client with this remote address.
     pub address: Option<String>,
-    /// This address of ours.
+    /// Only clients of this local address.
     pub local_address: Option<String>,
-    /// Not this one.
+    /// A connection to exclude.
     pub except: Option<ConnectionId>,
     /// Only those that subscribed to something, or only those that did not.
     pub subscribed: Option<bool>,

@@ -46,7 +46,7 @@ pub(in crate::exec) struct Pending {
     connection: ConnectionId,
     reply_number: u64,
     reply: BytesMut,
-    /// The first has been asked.
+    /// The remaining questions. The first has been sent.
     questions: VecDeque<Asking>,
     answers: BTreeMap<ShardId, Answer>,
     /// The part of the reply behind the last question.
@@ -222,7 +222,7 @@ impl Shard {
         self.resume(pending.slot);
     }
 
-    /// A session leaves: shards that wait for replicas on its behalf need not.
+    /// Cancels the wait for replicas of a session that is closing.
     pub(in crate::exec) fn stop_asking(&mut self, connection: ConnectionId) {
         let mut questions = self.exec.questions.iter();
         if let Some((&sequence, _)) =

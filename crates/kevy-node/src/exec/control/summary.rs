@@ -40,7 +40,7 @@ pub struct Summary {
     pub changes: u64,
     /// On shard 0: what is on disk, unless everything is in memory only.
     pub persistence: Option<SaveReport>,
-    /// What it is to other nodes.
+    /// The node's role and replication state.
     pub replication: ReplicationReport,
     /// Whether its files are being loaded.
     pub is_loading: bool,
@@ -54,7 +54,7 @@ pub struct Summary {
     pub tracking_clients: usize,
     /// Keys that somebody has cached.
     pub tracked_keys: usize,
-    /// Those who have cached them, over all keys.
+    /// The number of tracking clients, summed over all tracked keys.
     pub tracked_items: usize,
     /// Prefixes of keys that somebody listens for, on whatever shard.
     pub tracked_prefixes: usize,
@@ -64,7 +64,7 @@ pub struct Summary {
     pub patterns: Vec<Bytes>,
     /// Shard channels that sessions listen to.
     pub shard_channels: Vec<Bytes>,
-    /// Most bytes that its keys and values took at once, as far as was looked.
+    /// The highest sampled size of its keys and values, in bytes.
     pub peak_bytes: usize,
     /// Bytes that its sessions hold.
     pub client_bytes: usize,

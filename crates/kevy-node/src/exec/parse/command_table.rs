@@ -127,7 +127,7 @@ struct Rows {
     by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
     /// Top-level commands and, behind them, subcommands.
     all: Vec<Named>,
-    /// Of each of them.
+    /// The routing traits of each command in `all`.
     traits: Vec<Traits>,
 }
 

@@ -22,7 +22,7 @@ pub(in crate::exec) struct Window {
     taken: usize,
 }
 
-/// One of them.
+/// A decoded request in the window.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::exec) struct Decoded {
     spans: (u32, u32),

@@ -344,7 +344,7 @@ impl Shard {
                 link.share_libraries(libraries, now);
             }
             for (digest, source) in &scripts {
-                // A script that fails for want of it would leave half of a transaction.
+                // Load the script first: a `NOSCRIPT` error would leave half of a transaction.
                 link.load_script(*digest, source, queue.is_some());
             }
             if queue.is_some() || kind == Kind::Watch {

@@ -128,7 +128,8 @@ impl Shard {
         }
     }
 
-    /// A client that only reads would stay with a former primary, and miss writes.
+    /// Whether reads are redirected too. Otherwise a client that only reads would stay with a
+    /// former primary, and miss writes.
     #[inline]
     pub(in crate::exec) fn redirects_reads(&self, session: &Session) -> bool {
         self.is_follower_port(session)

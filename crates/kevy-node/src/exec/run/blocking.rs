@@ -210,7 +210,7 @@ impl Shard {
             is_refused: false,
         };
         self.measure_by_name(waiter.command.name);
-        // Its reply precedes the invalidations that it causes.
+        // The waiter's reply precedes the invalidations that it causes.
         let place = self.clients.next_mail_place();
         let admitted = self.admit_access(waiter.command.flags, false);
         if let Err(error) = admitted.and_then(|()| self.admit_keys(waiter.command, args)) {

@@ -181,7 +181,8 @@ impl Shard {
         let ran = context.run(call.command, call.args);
         self.exec.reply_limit.is_exceeded |= context.reply.is_over_limit();
         if context.keyspace.stats().expired != expired_before || !call.command.is_write() {
-            // Expiry is not the connection's doing, so it hears of it even under `NOLOOP`.
+            // Expiry is not caused by the connection, which therefore gets the invalidation even
+            // under `NOLOOP`.
             self.exec.asker.connection = None;
         }
         ran.map(|()| context.wait)
@@ -228,7 +229,7 @@ impl Shard {
             end(out.len());
         }
         if keyspace.has_events() || !effects.is_empty() {
-            // Its only effects are those of expiry.
+            // The only effects of `MGET` are those of expiry.
             let asker = std::mem::take(&mut self.exec.asker);
             self.record_effects(id);
             self.exec.asker = asker;

@@ -113,7 +113,7 @@ impl Shard {
         })
     }
 
-    /// Holds nothing if it fails.
+    /// Retries `wait` until it succeeds or a script becomes slow. Holds no latch if it fails.
     #[cold]
     fn wait_unless_busy(
         &mut self,
@@ -194,7 +194,7 @@ impl Shard {
     /// The latches are held: fixes the unit's place in the order, its time and what is allowed. False if that needs the permit.
     #[inline]
     pub(in crate::exec) fn begin_unit(&mut self) -> bool {
-        // The clock before the queues: a batch that is not found there has no earlier time.
+        // Read the clock before the queues: a batch that is not found there has no earlier time.
         self.env.set_unix(self.stores.time());
         if self.shared.queues.has_parts(self.stores.held()) && !self.catch_up() {
             return false;

@@ -35,7 +35,7 @@ impl Shard {
             }
             session.watched_bytes += WATCH_BYTES + 3 * key.key.len();
             if session.watched_bytes as u64 > self.env.settings().server.client_query_buffer_limit {
-                // A client may not look at the reply.
+                // The client may ignore this error, so its next `EXEC` must fail.
                 self.clients.unwatch_all(&self.env, session);
                 session.has_failed_watch = true;
                 return Err(TOO_MANY_WATCHES);

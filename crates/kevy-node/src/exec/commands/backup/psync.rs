@@ -43,7 +43,8 @@ pub(super) fn psync(
 }
 
 impl Shard {
-    /// Redis waits for a second after `NOMASTERLINK`. After other errors it tries `SYNC`, and connects again at once.
+    /// Words a refusal for a Redis replica. Redis waits for a second after `NOMASTERLINK`. After
+    /// other errors it tries `SYNC`, and connects again at once.
     fn refuse_replica(&self, session: &Session, error: &ErrorReply) -> ErrorReply {
         let mut text = BytesMut::new();
         error.render(&mut text);

@@ -292,7 +292,7 @@ pub(super) fn my_id(
     Ok(Outcome::Replied)
 }
 
-/// The same on all members: it names the range of slots.
+/// `CLUSTER MYSHARDID`. The id names the range of slots, so it is the same on all members.
 pub(super) fn my_shard_id(
     shard: &mut Shard,
     session: &mut Session,

@@ -9,7 +9,6 @@ use std::time::Duration;
 const FORK_FIELDS: &str = "current_cow_size_age current_fork_perc current_save_keys_processed current_save_keys_total \
     rdb_last_cow_size aof_last_cow_size module_fork_in_progress module_fork_last_cow_size";
 
-/// The section.
 pub(super) fn persistence(shard: &Shard, total: &Total) -> String {
     let reports = total.save_reports();
     let mut fields = snapshot_fields(shard, total, &reports);

@@ -43,7 +43,7 @@ pub(super) fn progress(report: &RedisReport) -> Vec<(&'static str, String)> {
     fields
 }
 
-/// The value of a field that is the primary's stream's, where a replica of a kevy tells of its shards'.
+/// The value of a field that describes the Redis primary's stream; `None` for other fields.
 pub(super) fn value_of(report: &RedisReport, name: &str) -> Option<String> {
     let status = &report.status;
     let (position, former) = (status.position.as_ref(), status.former.as_ref());

@@ -9,7 +9,6 @@ use kevy_proto::replication::HistoryId;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// The section.
 pub(super) fn replication(shard: &Shard, total: &Total) -> String {
     let alone = ReplicationReport::default();
     let report = total.summaries.first().map_or(&alone, |of| &of.replication);
@@ -147,7 +146,7 @@ fn of_replica(
 fn common(shard: &Shard, report: &ReplicationReport) -> Vec<(&'static str, String)> {
     let settings = &shard.env.settings().replication;
     let id = |branch: Option<HistoryId>| match branch {
-        // Redis's have 40 digits.
+        // Pad to 40 digits, the length of Redis's replication IDs.
         Some(branch) => format!("{branch}00000000"),
         None => shard.env.config().process.run_id.clone(),
     };

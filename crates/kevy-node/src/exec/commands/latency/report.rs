@@ -7,7 +7,6 @@ use std::fmt::Write;
 const DISABLED: &str = "No delays are recorded, because latency-monitor-threshold is 0. Set it to a number of milliseconds.\n";
 const NOTHING: &str = "No delay has reached latency-monitor-threshold.\n";
 
-/// The report.
 pub(super) fn write(latencies: &Latencies, monitoring: &Monitoring) -> String {
     let threshold_ms = monitoring.latency_monitor_threshold;
     if latencies.iter().next().is_none() {

@@ -75,7 +75,7 @@ pub(super) fn fail_over(
     }))
 }
 
-/// A change of role waits for transactions to end.
+/// Refuses a change of role within `EXEC`, because the change waits for transactions to end.
 pub(in crate::exec::commands) fn refuse_in_transaction(
     session: &Session,
 ) -> Result<(), ErrorReply> {
