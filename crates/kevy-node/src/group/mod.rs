@@ -74,14 +74,14 @@ pub(crate) struct Status {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct MemberView {
     pub(crate) id: NodeId,
-    /// An IPv6 address has no brackets.
+    /// The host name or address. An IPv6 address has no brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) sentinel_port: Option<u16>,
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
     pub(crate) is_removed: bool,
-    /// Its shard ports and this member's answer for all keys, whatever their scopes.
+    /// Whether that member's shard ports and this one's serve all keys, whatever their scopes.
     pub(crate) is_in_cluster: bool,
     /// The slots of its shard ports. Until it has announced their number only the first is used, which every member has.
     pub(crate) map: SlotMap,
@@ -154,7 +154,8 @@ impl GroupView {
         self.has_led
     }
 
-    /// The member that replies show as the master, which they must have. As in Redis, a failed one stays until it is replaced.
+    /// The master to name in replies, which always need one. As in Redis, a failed one stays until
+    /// it is replaced.
     pub(crate) fn master(&self) -> &MemberView {
         &self.members[self.last_primary.unwrap_or(self.own)]
     }

@@ -16,7 +16,7 @@ impl Eq for Histogram {}
 impl Histogram {
     /// Counts `times` durations of `nanos` nanoseconds each.
     pub fn record(&mut self, nanos: u64, times: u64) {
-        // It grows as needed, so nothing is out of range.
+        // The histogram grows as needed, so nothing is out of range.
         _ = self.buckets().record_n(nanos.min(MAX_NANOS), times);
     }
 
@@ -38,7 +38,7 @@ impl Histogram {
         self.0.as_ref().map_or(0, |buckets| buckets.len())
     }
 
-    /// How many of them did not exceed `nanos`, to a hundredth of that.
+    /// How many durations did not exceed `nanos`, to a hundredth of that.
     pub fn count_up_to(&self, nanos: u64) -> u64 {
         let buckets = self.0.as_ref();
         buckets.map_or(0, |buckets| buckets.count_between(0, nanos))

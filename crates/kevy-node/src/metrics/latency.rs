@@ -34,7 +34,7 @@ impl Event {
     }
 }
 
-/// One time that it took long.
+/// One latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sample {
     /// Unix seconds.
@@ -75,7 +75,7 @@ impl Latencies {
         self.0.entry(event).or_default().add(sample);
     }
 
-    /// Forgets the events of these names, all without names; which of them there were.
+    /// Forgets the named events, or all if `names` is empty. Returns those that existed.
     pub fn reset(&mut self, names: &[Vec<u8>]) -> Vec<Event> {
         let is_meant = |event: &Event| {
             let is_named = |name: &Vec<u8>| name.eq_ignore_ascii_case(event.name().as_bytes());

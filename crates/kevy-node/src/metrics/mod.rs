@@ -26,9 +26,9 @@ pub(crate) struct Metrics {
     stopwatch: Stopwatch,
     histograms: Histograms,
     latencies: Latencies,
-    /// By the number of the command.
+    /// The expected speed of each command, by its index.
     speeds: Box<[Speed]>,
-    /// The process has one.
+    /// The slow log, which all shards share.
     slow_log: Arc<Mutex<SlowLog>>,
 }
 

@@ -45,7 +45,6 @@ impl SlowLog {
         self.entries.iter().take(count).cloned().collect()
     }
 
-    /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
     }
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_go_on_after_a_reset_and_the_oldest_entries_go() {
+    fn ids_continue_after_a_reset_and_the_oldest_entries_are_dropped() {
         let mut log = SlowLog::default();
         for micros in 0..5 {
             log.add(request(micros), 3);

@@ -31,9 +31,9 @@ pub struct CommandStats {
 /// How a command came to its error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// It was refused before it ran.
+    /// The command was refused before it ran.
     Rejected,
-    /// It ran.
+    /// The command ran and returned an error.
     Failed,
 }
 
@@ -94,7 +94,7 @@ pub struct Stats {
     pub full_syncs: u64,
     /// Replicas that continued where they were.
     pub partial_syncs: u64,
-    /// Replicas that could not.
+    /// Replicas whose partial resync was refused.
     pub refused_partial_syncs: u64,
     /// Connections accepted.
     pub connections_received: u64,
@@ -102,11 +102,11 @@ pub struct Stats {
     pub rejected_connections: u64,
     /// Requests executed for our own sessions.
     pub commands_processed: u64,
-    /// How long the longest turn took: as long everybody else waited.
+    /// The duration of the longest turn, for which all other clients had to wait.
     pub longest_turn: Duration,
     /// Errors replied.
     pub error_replies: u64,
-    /// The same by their codes (`ERR`, `WRONGTYPE`).
+    /// Error replies by their codes (`ERR`, `WRONGTYPE`).
     pub errors: BTreeMap<String, u64>,
     /// Connections closed for breaking the protocol.
     pub protocol_errors: u64,
@@ -120,7 +120,7 @@ pub struct Stats {
     pub output_bytes: u64,
     /// Units that held several stores.
     pub transactions: u64,
-    /// Those that took the permit because a latch was contended.
+    /// Units that took the permit because a latch was contended.
     pub transactions_in_order: u64,
     /// Times that a latch was not free at once.
     pub locks_refused: u64,
@@ -151,7 +151,7 @@ pub struct Stats {
     pub peak_bytes: usize,
     /// In a summary: keys that clients wait for, and those of them that consumers of groups wait for.
     pub(crate) blocking_keys: (usize, usize),
-    /// Filled in for a summary, too.
+    /// In a summary: the size of each database.
     pub(crate) databases: Vec<kevy_engine::keyspace::DatabaseSize>,
     /// In a summary: sessions with subscriptions, sessions that watch keys, and watched keys that have not changed yet.
     pub(crate) pubsub_clients: usize,
@@ -182,7 +182,7 @@ pub struct Stats {
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
-    /// More than counters has changed since then.
+    /// More than counters has changed since they were published.
     is_stale: bool,
 }
 

@@ -75,7 +75,7 @@ impl Metrics {
         }
     }
 
-    /// The same for a further share of a command: only its time counts.
+    /// As `note_run`, for a further share of a command: only its time counts.
     #[inline]
     pub(crate) fn note_further_share(&mut self) {
         self.stopwatch

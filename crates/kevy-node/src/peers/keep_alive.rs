@@ -25,7 +25,7 @@ pub(crate) struct KeepAliveLinks {
     shared: Arc<KeepAlives>,
     /// Accepted connections that have sent no more than a part of the magic. Their owners limit their number.
     undecided: BTreeMap<Slot, Vec<u8>>,
-    /// Those that go to the host in place of being closed.
+    /// The connections that go to the host in place of being closed.
     leaving: BTreeMap<Slot, KeepAlive>,
     connects: VecDeque<(u64, String)>,
 }
@@ -40,7 +40,7 @@ impl KeepAliveLinks {
         }
     }
 
-    /// Part of the cron.
+    /// Checks for stuck shards and asks for missing keep-alive connections. The cron calls this.
     pub(crate) fn drive(&mut self, env: &mut Env) {
         let now = env.now().monotonic;
         env.set_stuck(self.shared.is_stuck(now));

@@ -54,7 +54,8 @@ impl Replication {
         }
     }
 
-    /// A replica that stops following takes all that it has received.
+    /// Whether this turn's budget allows more entries. A replica that stops following takes all
+    /// that it has received.
     fn may_take_entries(&self, env: &Env) -> bool {
         let most_bytes = env.large_value_bytes().unwrap_or(BYTES_PER_TURN);
         self.budget.spent_bytes < most_bytes || self.is_stopping
@@ -137,7 +138,7 @@ impl Replication {
         let received = entries.iter().map(|of| (&of.payload, of.requests()));
         let epoch = cx.log.log_received(cx.env, cx.stores, received);
         for entry in entries {
-            // This node may become a primary, whose replicas need them.
+            // Keep the entries in the backlog, in case this node becomes a primary.
             self.source
                 .mirror(entry.offset, entry.epoch, entry.payload.clone());
         }

@@ -42,7 +42,8 @@ fn read_bytes(env: &Env) -> usize {
 }
 
 impl Replication {
-    /// No replica can ask a replica of a Redis for entries before the cut-over.
+    /// Whether a backlog is needed. No replica can ask a replica of a Redis for entries before the
+    /// cut-over.
     pub(super) fn keeps_backlog(&self) -> bool {
         !(self.follows_redis() && self.is_replica())
     }
@@ -118,7 +119,8 @@ impl Replication {
         })
     }
 
-    /// That read has ended. If it has failed, returns the position of the log before which the backlog is to be dropped.
+    /// Takes the result of a read of the backlog. If it has failed, returns the position of the log
+    /// before which the backlog is to be dropped.
     pub(crate) fn handle_backlog(&mut self, env: &Env, result: DiskResult) -> Option<u64> {
         let link = self.disk.last_served?;
         let reader = self.disk.readers.get_mut(&link)?;

@@ -28,13 +28,13 @@ use std::time::Duration;
 /// Why a replica cannot lead.
 pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again";
 
-/// Why a member is told neither whom to follow nor to lead.
+/// Why a member of an electing group refuses `REPLICAOF`.
 pub(crate) const ELECTED: &str = "the members of [cluster] peers elect their primary: use FAILOVER";
 
 /// Why a node's writes are refused for a while.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// It is to become a replica.
+    /// The node is to become a replica.
     Demotion,
     /// The right to write goes to another node.
     Migration(String),
@@ -46,7 +46,7 @@ pub enum Fence {
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) wish: RoleWish,
-    /// Who waits for its end; the election if nobody is named.
+    /// The client that waits for the change; `None` if the election or the finder began it.
     pub(super) caller: Option<Caller>,
     pub(super) step: Step,
     pub(super) until: Option<Instant>,
@@ -56,7 +56,8 @@ pub(super) struct Change {
 pub(super) enum Step {
     /// The other node is asked for its port base.
     Asking,
-    /// So many shards do not hold their clients' writes yet, which the fence would refuse.
+    /// Waits until `left` more shards pause their clients' writes, which the fence would otherwise
+    /// refuse.
     Holding { left: u16, next: Next, to: String },
     /// Writes are being stopped.
     Fencing(Next),
@@ -66,20 +67,20 @@ pub(super) enum Step {
     Promoting(Upstream),
     /// The node stops following.
     Stopping(Next),
-    /// It is about to lead or to follow.
+    /// The node is about to lead or to follow.
     Beginning,
 }
 
 /// What follows when the node has stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// It will write in this epoch.
+    /// The node will write in this epoch.
     Lead(Epoch),
-    /// It will follow this node, in no lower epoch.
+    /// The node will follow this upstream, in this epoch or a later one.
     Follow(Upstream, Epoch),
-    /// It will follow the Redis or Valkey whose clients connect there.
+    /// The node will follow the Redis or Valkey whose clients connect there.
     FollowRedis(Upstream),
-    /// The election says it.
+    /// The node waits for the election's next instruction.
     Rest,
     /// This member is to be elected.
     GiveTo(NodeId),
@@ -98,7 +99,7 @@ impl Replication {
         self.node.change.take()
     }
 
-    /// The change is over, for better or worse.
+    /// Ends the role change, and reports its result to the client or the election.
     fn end_change(&mut self, result: Result<(), ErrorReply>) {
         self.forget_asked_node();
         let change = self.take_change();
@@ -254,7 +255,7 @@ impl Replication {
         }
     }
 
-    /// The node has stopped, to follow if it `followed`, or else to write.
+    /// Continues the change once the node has stopped following (if `followed`) or writing.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
             Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),

@@ -26,7 +26,8 @@ impl Preamble {
         self.0.is_empty()
     }
 
-    /// Returns what of the received `bytes` is for the sink. That takes an error for the refusal of its handshake.
+    /// Returns what of the received `bytes` is for the sink. An error reply is passed on, and the
+    /// sink treats it as the refusal of its handshake.
     pub(super) fn strip<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let count = self.0.len().min(bytes.len());
         if bytes[..count] != self.0[..count] {

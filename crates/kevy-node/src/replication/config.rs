@@ -89,7 +89,7 @@ pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
     Some(found.next()?.id).filter(|_| found.next().is_none())
 }
 
-/// Only a mutant of the simulator does.
+/// Whether handshakes ignore epochs, which is a bug that the simulator injects.
 pub(super) fn ignores_epochs(env: &Env) -> bool {
     let member = env.config().election;
     member.is_some_and(|member| {

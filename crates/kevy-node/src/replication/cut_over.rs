@@ -38,7 +38,7 @@ pub(super) fn group_branch(upstream: Option<&Upstream>, random: u64) -> HistoryI
     HistoryId(high << 64 | u128::from(random))
 }
 
-/// Whether `branch` is one of those.
+/// Whether `branch` was made by `group_branch`.
 pub(super) fn is_of_group(branch: HistoryId) -> bool {
     is_linked(branch) || branch.0 >> 96 == UNLINKED
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 const REDIS_BRANCH: u128 = 0x5245_4449;
 const REDIS_BRANCH_SHIFT: u32 = 96;
 
-/// What all shards know of it.
+/// The shared state of setting an old copy aside.
 #[derive(Debug, Default)]
 pub(crate) struct SharedDiscards {
     /// Why the copy of the present checkpoint has to be kept, if it has to.
@@ -42,15 +42,15 @@ impl SharedDiscards {
     }
 }
 
-/// A name for a snapshot from a Redis. It is still known for that after a restart.
+/// A branch id for a snapshot from a Redis. Its high bits identify it as such after a restart.
 pub(super) fn redis_branch(random: u128) -> HistoryId {
     HistoryId(REDIS_BRANCH << REDIS_BRANCH_SHIFT | random >> (u128::BITS - REDIS_BRANCH_SHIFT))
 }
 
-/// Why the state at `offset` of `history` is none that `new` went through, if it is none.
+/// Why the state at `offset` of `history` must be set aside; `None` if it is an ancestor of `new`.
 fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
     let branches = history.branches();
-    // A state from which branches set out is of all of them.
+    // A state at a fork belongs to all branches that start there.
     let is_contained = branches.iter().enumerate().any(|(at, branch)| {
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         let (id, epoch) = (Some(branch.id), Some(branch.epoch));
@@ -71,7 +71,7 @@ impl Replication {
     /// The state at `new` is about to replace this node's.
     pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
         match judge(self.history(), self.last_offset(), new) {
-            // Lost deletions matter only within a history.
+            // An empty copy of an unrelated history has nothing worth keeping.
             Some(AsideReason::Unrelated) if is_empty(cx) => {}
             Some(reason) => self.shared.discards.note(reason),
             None => {}
@@ -105,7 +105,7 @@ impl Replication {
         false
     }
 
-    /// The new copy is whole and durable.
+    /// Drops the checkpoint or sets its copy aside, once the new copy is complete and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
@@ -128,12 +128,12 @@ impl Replication {
         }
     }
 
-    /// Whether such an operation is under way.
+    /// Whether an operation on the old copy or the spool is under way.
     pub(crate) fn uses_sync_files(&self) -> bool {
         self.spool.is_busy() || self.aside.as_deref().is_some_and(AsideJob::is_busy)
     }
 
-    /// It has ended.
+    /// Takes the result of an operation on the old copy or the spool.
     pub(crate) fn handle_sync_files(&mut self, cx: &mut Context<'_>, result: DiskResult) {
         if self.spool.is_busy() {
             return self.handle_spool(cx.env, result);

@@ -22,7 +22,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
-    /// On a replica outside of the table.
+    /// Set on a replica that is not in `[cluster] peers`.
     finder: Option<Finder>,
     /// Which finder the connections belong to: each numbers its own from 1.
     generation: u64,
@@ -40,7 +40,7 @@ pub(super) fn is_probe(number: u64) -> bool {
     number >> 59 == 1
 }
 
-/// Without a log nothing is written.
+/// Whether the members' addresses are stored on disk, which needs a log.
 fn stores_members(env: &Env) -> bool {
     env.config().journal.is_some() && !env.is_mutant(Mutation::ForgottenMembers)
 }
@@ -95,7 +95,7 @@ impl Replication {
         self.source.set_members(members);
     }
 
-    /// Takes the members that shard 0 has named. It tells the lease whenever they change.
+    /// Passes the current voters to the source. A lease message follows each change of them.
     pub(crate) fn apply_voters(&mut self, env: &Env) {
         super::config::apply_voters(env, &mut self.source);
     }

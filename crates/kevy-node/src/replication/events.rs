@@ -26,7 +26,7 @@ pub(crate) enum Event {
     Quiesce,
     /// This node writes from now on.
     Promoted,
-    /// This node follows from now on: nobody waits for keys to write any more.
+    /// This node has become a replica: unblock the clients that wait for keys.
     Demoted,
     Election(Notice),
     /// A step of a node that follows a Redis.
@@ -36,13 +36,13 @@ pub(crate) enum Event {
 /// What the election has to know of replication.
 #[derive(Debug)]
 pub(crate) enum Notice {
-    /// It has to know now how far this node is.
+    /// The node's log position must be reported now.
     PositionDue,
     /// Whether this node fetches from a voter.
     CatchingUp(bool),
     /// The node has stopped serving reads.
     Hidden,
-    /// It is about to serve reads again.
+    /// The node is about to serve reads again.
     Consistent,
     /// This member cannot open the epoch in which it was elected.
     CannotLead(Epoch),

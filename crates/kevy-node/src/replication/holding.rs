@@ -14,9 +14,10 @@ const HOLD_LIMIT: Duration = Duration::from_secs(3);
 pub(super) enum Hold {
     /// The outcome of a handover, which has a timeout of its own.
     Handover,
-    /// That this node follows the successor: until then a client that comes back would take it for the primary.
+    /// Writes wait until this node follows the successor: until then a client that comes back would
+    /// take it for the primary.
     Successor { until: Instant, is_known: bool },
-    /// As many as `min_replicas_to_write`.
+    /// Writes wait until `min_replicas_to_write` replicas are connected.
     Replicas { until: Instant },
 }
 
@@ -36,7 +37,7 @@ impl Replication {
         }
     }
 
-    /// A node that is about to lead from its start.
+    /// Holds the writes of a node that has just started and is about to lead.
     pub(super) fn hold_for_promotion(&mut self, env: &Env) {
         self.hold_for_handover();
         self.hold_for_successor(env);

@@ -1,7 +1,7 @@
 //! A snapshot from the primary: built beside the keys, put in their place at once, written to disk, and only then gone on from.
 //!
-//! While it comes, nobody reads: a replica that is to be replaced is nobody's state. The old keys stay until the new ones are
-//! complete. On disk they stay until the new ones are durable (`visibility`).
+//! Reads are refused while the snapshot arrives. The old keys stay until the new ones are complete.
+//! On disk they stay until the new ones are durable (`visibility`).
 
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
@@ -12,13 +12,14 @@ use kevy_proto::log::{Entry, Requests};
 use kevy_proto::replication::Position;
 use kevy_proto::resp::RequestBuffer;
 
-/// A snapshot that comes, or takes its place.
+/// The stages of installing a snapshot.
 #[derive(Debug)]
 pub(super) enum Install {
     Loading(IncomingKeys),
-    /// All of it is in the stores' replacements, with these function libraries. Readers have to know that nothing is shown.
+    /// The snapshot is loaded beside the keys, with these function libraries. It is installed once
+    /// reads have stopped.
     Complete(Position, Vec<RequestBuffer>),
-    /// It is in place, and to be written.
+    /// The snapshot has replaced the keys, and must be written to disk.
     InPlace(Position),
     Writing(Position),
 }
@@ -96,7 +97,8 @@ impl Replication {
         true
     }
 
-    /// It will not be completed: what is here stays, and is shown again if it may be. All stores are latched.
+    /// Drops an incomplete snapshot. The old keys stay, and are served again if they are
+    /// consistent. All stores are latched.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
         self.install = None;
@@ -109,13 +111,14 @@ impl Replication {
         }
     }
 
-    /// Nobody sees what is here before it is replaced as a whole.
+    /// Refuses reads of a partially synced state until a full sync replaces it.
     pub(super) fn hide_partial_sync(&mut self) {
         self.is_partially_synced = true;
         self.node.begin_sync();
     }
 
-    /// All of it has come, and `loaded` is what the stores have made of it. They are latched.
+    /// Verifies a fully received snapshot. `loaded` is the result of applying it. All stores are
+    /// latched.
     pub(crate) fn end_install(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,14 +149,14 @@ impl Replication {
         self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Does that. All stores are latched.
+    /// Replaces the keys with the complete snapshot. All stores are latched.
     pub(crate) fn install(&mut self, cx: &mut Context<'_>) {
         let Some(Install::Complete(position, libraries)) = self.install.take().map(|of| *of) else {
             unreachable!("the install is due");
         };
         self.note_replacement(cx, &position);
         self.install = Some(Box::new(Install::InPlace(position)));
-        // What has waited because the log could not be written is of the old keys.
+        // Entries that waited for a failing log belong to the old keys.
         self.pending.clear();
         cx.log.abandon_saving();
         let mut keys = 0;
@@ -202,7 +205,8 @@ impl Replication {
         self.source.adopt(position.history, position.offset, true);
         (self.is_partially_synced, self.is_diverged) = (false, false);
         if let Some(sink) = self.sink_mut() {
-            // It is durable once its position is, which is written when the state is shown.
+            // The snapshot counts as durable only with its position, which is logged before reads
+            // resume.
             sink.installed(env.now().monotonic);
         }
         self.restart_marks(position.offset);

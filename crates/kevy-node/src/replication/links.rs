@@ -37,13 +37,13 @@ pub(super) struct Links {
 #[derive(Debug)]
 struct Link {
     end: End,
-    /// Being sent.
+    /// The bytes that are being sent.
     output: Bytes,
     /// The sink sends nothing before this is over.
     preamble: Preamble,
     awaits_writable: bool,
     is_announced: bool,
-    /// Bytes may have come that were not welcome.
+    /// Backpressure has stopped reading, so the socket may hold unread bytes.
     is_unread: bool,
     /// It is closed once its output is sent.
     is_closing: bool,
@@ -134,7 +134,7 @@ impl Replication {
         self.links.connects.push_back((number, address));
     }
 
-    /// Whether more of the primary's stream is welcome.
+    /// Whether more of the primary's stream may be read now.
     fn wants_stream(&self) -> bool {
         if let Some(psync) = self.psync() {
             return psync.wants_bytes();
@@ -274,7 +274,7 @@ impl Replication {
         }
     }
 
-    /// Whether bytes of a connection of replication are welcome.
+    /// Whether a replication connection may be read now.
     pub(crate) fn link_wants_bytes(&mut self, slot: Slot, is_congested: bool) -> bool {
         let wants = self.wants_stream() && !is_congested;
         match self.links.by_slot.get_mut(&slot) {
@@ -382,7 +382,7 @@ impl Replication {
         })
     }
 
-    /// Closes the connection of a replica once what it is still told is sent.
+    /// Closes the connection of a replica once its remaining output is sent.
     pub(super) fn close_replica(&mut self, link: LinkId) {
         if let Some(slot) = self.slot_of(End::Replica(link))
             && let Some(link) = self.links.by_slot.get_mut(&slot)

@@ -9,14 +9,14 @@ use crate::durability::{Appended, Log};
 use kevy_proto::replication::Position;
 use std::collections::VecDeque;
 
-/// For positions of the log which entry of the stream was the last before them, as far as that is not durable.
+/// Maps log positions that are not durable yet to stream offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     /// Positions of the log and offsets, both growing.
     waiting: VecDeque<(u64, u64)>,
     /// The last entry that is durable.
     durable: u64,
-    /// What is logged counts for nothing: the log says that nobody knows what the state is.
+    /// The log records an unknown position, so its entries do not count as durable.
     is_void: bool,
 }
 
@@ -35,7 +35,8 @@ impl Marks {
         }
     }
 
-    /// The log is durable up to `synced`: the last entry that is, if that is news.
+    /// Notes that the log is durable up to `synced`. Returns the last durable entry, if that has
+    /// advanced.
     fn settle(&mut self, synced: u64) -> Option<u64> {
         let mut news = None;
         while let Some((_, offset)) = self.waiting.pop_front_if(|(end, _)| *end <= synced) {
@@ -53,14 +54,15 @@ impl Marks {
             .map_or(self.durable, |last| self.waiting[last].1)
     }
 
-    /// What was noted is of another state.
+    /// Forgets all marks after the state was replaced.
     fn restart(&mut self, durable: u64) {
         self.waiting.clear();
         self.durable = durable;
     }
 
-    /// What the state is was logged, up to `end`: entry `offset` of the stream, or nothing that anybody knows. Once that is
-    /// durable, so is all that came before it, and not earlier: a snapshot whose position a crash has taken is worth nothing.
+    /// Notes that a position was logged up to `end`: entry `offset`, or unknown. Earlier data
+    /// counts as durable only with it, because a snapshot without a position is useless after a
+    /// crash.
     fn note_position(&mut self, end: u64, offset: Option<u64>) {
         self.is_void = offset.is_none();
         match offset {
@@ -86,7 +88,7 @@ impl Replication {
         log.set_stream_offset(self.source.last_offset());
     }
 
-    /// What was logged as entry `offset` of the primary's stream is behind the log's end.
+    /// Notes that the log now ends with entry `offset` of the primary's stream.
     pub(super) fn mark_applied(&mut self, log: &Log, offset: u64) {
         let end = log.end();
         let is_new_turn = !std::mem::replace(&mut self.has_marked, true);
@@ -128,7 +130,7 @@ impl Replication {
         }
     }
 
-    /// Writes down what the state is now.
+    /// Logs the current replication position.
     pub(super) fn log_position(&mut self, env: &Env, log: &mut Log) {
         self.stream_appended(log);
         let known = self.position();
@@ -137,7 +139,7 @@ impl Replication {
         let position = known.unwrap_or_else(Position::doubtful);
 
         log.append_position(env, &position);
-        // Whatever is durable is worth nothing without it.
+        // Sync now, because the data cannot be resumed from without its position.
         log.request_sync();
         let end = log.end();
         self.marks.note_position(end, offset);
@@ -160,7 +162,7 @@ impl Replication {
         self.tell_settled(cx);
     }
 
-    /// Tells the node that what it asked for is durable.
+    /// Reports `Settled` once the state and its position are durable.
     pub(super) fn tell_settled(&mut self, cx: &mut Context<'_>) {
         let synced = cx.log.stable();
         if self.settling_at.is_some_and(|at| at <= synced) && self.leave_old_files(cx.env, cx.log) {
@@ -170,7 +172,7 @@ impl Replication {
         }
     }
 
-    /// What was logged before is of another state: `offset` is where it is now, and that is durable.
+    /// Restarts the marks for a replaced state, which is durable at `offset`.
     pub(super) fn restart_marks(&mut self, offset: u64) {
         self.marks.restart(offset);
     }
@@ -191,9 +193,10 @@ mod tests {
         assert_eq!(marks.settle(30), Some(5));
     }
 
-    /// A replica said that it has on disk what its snapshot had brought, and found after a crash that nobody knows what that is.
+    /// Otherwise a replica could acknowledge a snapshot as durable, and lose its position in a
+    /// crash.
     #[test]
-    fn what_a_snapshot_brought_is_durable_once_its_position_is() {
+    fn a_snapshot_counts_as_durable_only_with_its_position() {
         let mut marks = Marks::default();
         marks.note(10, 1, true);
         // Nothing is shown; a snapshot file is written, entries follow.

@@ -31,21 +31,22 @@ pub enum NodeMessage {
     Syncing,
     /// Unused.
     SyncEnded,
-    /// It shows nothing.
+    /// The node has stopped serving reads.
     Hidden,
-    /// What was logged before it was asked is durable.
+    /// Everything logged before `Settle` is durable.
     Settled,
-    /// It writes nothing, and all that it wrote is in the log.
+    /// The node writes nothing, and all that it wrote is in the log.
     Quiesced,
     /// The replica that is to lead has everything.
     HandedOver,
-    /// It takes no more from the primary, and has applied what it took.
+    /// The node takes no more from the primary, and has applied what it took.
     Stopped,
-    /// It leads, or follows, as it was told.
+    /// The node has begun to lead or to follow.
     Begun,
-    /// It is loaded, and this is how far it is; whether that is less than what it was before.
+    /// The data is loaded up to this position. The flag says that the log has lost its earlier
+    /// position.
     Started(ShardPosition, bool),
-    /// It has come further.
+    /// The log has advanced to this position.
     Reached(ShardPosition),
     /// Unused.
     Prepared(TransactionId, bool),
@@ -54,13 +55,13 @@ pub enum NodeMessage {
 /// A step that replication is to take.
 #[derive(Clone, Debug)]
 pub enum ShardMessage {
-    /// Show nothing; answer.
+    /// Stop serving reads, and answer `Hidden`.
     Hide,
-    /// Nobody shows anything, and the checkpoint is on disk.
+    /// No shard serves reads, and the checkpoint is on disk.
     AllHidden,
     /// The state is one that the primary had: make it durable; answer.
     Settle,
-    /// The state may be shown.
+    /// Serve reads again.
     Show,
     /// Unused.
     WhereAreYou,
@@ -72,25 +73,25 @@ pub enum ShardMessage {
     HandOver(u16),
     /// Follow this node.
     Follow {
-        /// Which.
+        /// The node to follow.
         upstream: Upstream,
-        /// Whether what is here is to be replaced.
+        /// Whether a full sync must replace the local keys.
         anew: bool,
         /// The lowest epoch that is followed.
         floor: Epoch,
     },
-    /// Nothing changes here before another primary of this epoch, or a higher one, is followed, or this node leads.
+    /// Freeze the state until this node leads, or follows a primary of this epoch or a later one.
     Seal(Epoch),
     /// This node was elected in this epoch: take what another member has beyond it.
     CatchUp {
-        /// From whom.
+        /// The member to catch up from.
         upstream: Upstream,
         /// The epoch.
         epoch: Epoch,
     },
     /// Until when writes may be acknowledged.
     Lease(Option<Instant>),
-    /// The lease has run out, or was given up: those who wait for keys to write are told.
+    /// The lease has run out, or was given up: unblock the clients that wait for keys.
     Deposed {
         /// This node is not primary any more.
         for_good: bool,
@@ -101,7 +102,7 @@ pub enum ShardMessage {
     Resume,
     /// Begin to write.
     Lead {
-        /// The name of what is written from now on.
+        /// The id of the new branch.
         branch: HistoryId,
         /// The epoch it is written in.
         epoch: Epoch,

@@ -105,33 +105,33 @@ pub(crate) struct Replication {
     role: Role,
     /// Set while the node follows a Redis or a Valkey: as a replica whose sink is stopped, or as the primary of its group.
     redis: Option<Box<Redis>>,
-    /// A snapshot on its way from there.
+    /// A snapshot that is arriving from the Redis.
     spool: spool::Spool,
     links: Links,
     disk: backlog::DiskBacklog,
     /// What the store was last told: a replica cannot apply derived effects.
     needs_values: bool,
-    /// What of the log is not known to be durable, as the stream counts it.
+    /// The stream offsets of the log positions that are not durable yet.
     marks: Marks,
     pacing: pacing::Pacing,
     /// A snapshot on its way to replicas.
     full_sync: Option<Box<FullSync>>,
     /// A snapshot on its way from the primary.
     install: Option<Box<Install>>,
-    /// The old copy on its way aside.
+    /// The job that sets the old copy aside.
     aside: Option<Box<kevy_log::AsideJob>>,
     /// Entries that wait for the stores, or for the disk.
     pending: VecDeque<Incoming>,
     budget: apply::Budget,
-    /// Whether readers may see the state. Not while it is no state that the primary had.
+    /// Whether reads are served. They are not while the keys may be inconsistent.
     is_shown: bool,
-    /// What is here may be a mixture of two states: only a whole snapshot ends that.
+    /// The keys may mix two states, until a complete snapshot replaces them.
     is_partially_synced: bool,
     /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
     is_diverged: bool,
     /// It has started with a copy that was repaired or set aside, and has not caught up since.
     is_incomplete: bool,
-    /// The node shows nothing, and a crash rolls back to the checkpoint.
+    /// The node serves no reads, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
     node: Node,
     /// The files that are pinned for a checkpoint.
@@ -144,9 +144,9 @@ pub(crate) struct Replication {
     settling_at: Option<u64>,
     /// Writes are refused for a while.
     fence: Option<Fence>,
-    /// They wait instead.
+    /// Writes wait during a change of primary, instead of being refused.
     hold: Option<holding::Hold>,
-    /// The replica that is to have everything.
+    /// The replica that must catch up before it takes over.
     hands_over_to: Option<Target>,
     /// No more is taken from the primary; what was taken is being applied.
     is_stopping: bool,
@@ -190,7 +190,7 @@ pub(crate) struct CatchUp {
     pub(crate) has_fetched_all: bool,
 }
 
-/// What a node is.
+/// The node's role.
 #[derive(Debug)]
 enum Role {
     /// Its own clients write.
@@ -220,7 +220,7 @@ impl Following {
 }
 
 impl Replication {
-    /// A primary's, of a state of this history.
+    /// The state of a primary at `offset` of `history`.
     fn new(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -286,7 +286,7 @@ impl Replication {
         matches!(self.role, Role::Replica(_))
     }
 
-    /// What the state is, as replication counts it; unknown while it may be inconsistent.
+    /// The state's replication position; unknown while it may be inconsistent.
     pub(crate) fn position(&self) -> Option<Position> {
         let applied = || Position {
             history: self.source.history().clone(),

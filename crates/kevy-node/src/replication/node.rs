@@ -1,6 +1,6 @@
-//! Whether a replica's state may be shown, and what the node is about to become.
+//! Whether a replica may serve reads, and which role change is under way.
 //!
-//! Nothing is shown while the keys are being replaced.
+//! No reads are served while the keys are being replaced.
 
 use super::change::Change;
 use super::events::{Event, Notice};

@@ -62,7 +62,8 @@ impl Replication {
                 of == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })
         };
-        // While a mailbox is full they stay in the sink, which has a limit. A later turn goes on.
+        // While a mailbox is full the messages stay in the sink, which has a limit. A later turn
+        // goes on.
         while !cx.stores.backpressure().is_on()
             && let Some(publications) = following.sink.poll_publications(is_shown)
         {

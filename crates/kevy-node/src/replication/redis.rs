@@ -47,7 +47,7 @@ pub(crate) enum RedisStep {
 #[derive(Debug, Default)]
 pub(crate) struct SharedRedis {
     target: Mutex<Option<Upstream>>,
-    /// At most one for each member of the group.
+    /// The addresses of Redis servers that the group may follow; at most one for each member.
     known: Mutex<Vec<Upstream>>,
     /// As of shard 0's last report.
     report: Mutex<Option<RedisReport>>,
@@ -57,7 +57,7 @@ pub(crate) struct SharedRedis {
 #[derive(Clone, Debug)]
 pub(crate) struct RedisReport {
     pub(crate) status: Status,
-    /// Of the last snapshot.
+    /// The keys loaded from the last snapshot.
     pub(crate) loaded_keys: u64,
     /// Commands since then that may have stored another result than at the source.
     pub(crate) ambiguous_commands: u64,
@@ -69,12 +69,12 @@ impl SharedRedis {
     }
 }
 
-/// A shard's part.
+/// The state of following a Redis.
 #[derive(Debug)]
 pub(super) struct Redis {
     /// Its port is that of the primary's clients.
     upstream: Upstream,
-    /// On shard 0.
+    /// The protocol's state machine, on shard 0.
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
     ambiguous_commands: u64,
@@ -157,7 +157,7 @@ impl Replication {
         self.redis.as_mut()?.psync_mut()
     }
 
-    /// For how long this shard cannot show that it has everything.
+    /// The time since this replica was last known to be up to date.
     pub(super) fn staleness(&self, now: Instant) -> Option<Duration> {
         match (&self.redis, self.psync()) {
             (None, _) => self.sink()?.staleness(now),
@@ -270,7 +270,7 @@ impl Replication {
         self.events.push(Event::Redis(RedisStep::Leave));
     }
 
-    /// The node has stopped to write, or to follow if it `followed`.
+    /// Starts to follow a Redis, once the node has stopped following (if `followed`) or writing.
     pub(super) fn begin_following_redis(&mut self, upstream: Upstream, followed: bool) {
         let anew = followed && !self.node.is_sound();
         self.node.restart(anew);
@@ -280,7 +280,7 @@ impl Replication {
         self.events.push(Event::Redis(RedisStep::Follow { anew }));
     }
 
-    /// All commits are in the log.
+    /// Takes a queued step of the link. All commits are in the log.
     pub(crate) fn take_redis_step(&mut self, cx: &mut Context<'_>, step: RedisStep) {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
@@ -354,7 +354,7 @@ impl Replication {
         self.role = Role::Replica(Following::of_kevy(sink, Some(upstream.clone())));
     }
 
-    /// What is here continues no history of a kevy.
+    /// Begins a new history for keys that were loaded from a Redis.
     fn begin_history(&mut self, env: &mut Env, branch: HistoryId) {
         let mut history = History::unknown();
         history.fork(branch, Epoch(0), 1);

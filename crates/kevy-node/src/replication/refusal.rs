@@ -1,4 +1,4 @@
-//! What a node refuses because of what it is to others. Nothing of what is refused was done.
+//! The reads and writes that a node refuses because of its role. A refused command has no effect.
 
 use super::SharedStreams;
 use crate::base::{Env, Lease};
@@ -58,7 +58,7 @@ impl SharedStreams {
     /// `min_replicas_to_write`.
     fn refusal_without_replicas(&self, env: &Env) -> Option<ErrorReply> {
         let wanted = env.settings().replication.min_replicas_to_write as usize;
-        // With scopes it depends on the keys.
+        // With scopes the replicas are counted for each key's scope instead.
         (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
     }
 }

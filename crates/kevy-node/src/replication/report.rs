@@ -13,13 +13,13 @@ use std::time::Duration;
 /// What shard 0 knows of replication. The other shards report the default.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationReport {
-    /// What it is.
+    /// The node's role.
     pub standing: Standing,
     /// The last entry of its stream, or the last that is applied.
     pub offset: u64,
     /// The branch it writes, or follows.
     pub branch: Option<HistoryId>,
-    /// The one before, and where it was left.
+    /// The previous branch, and the offset at which it ended.
     pub earlier_branch: Option<(HistoryId, u64)>,
     /// Its replicas.
     pub replicas: Vec<ReplicaStatus>,
@@ -31,23 +31,23 @@ pub struct ReplicationReport {
     pub election: Vec<(&'static str, String)>,
 }
 
-/// Which side a shard is on.
+/// A node's role in replication.
 #[derive(Clone, Debug, Default)]
 pub enum Standing {
-    /// Its own clients write; nobody follows it.
+    /// A standalone server, which accepts writes and has no stream.
     #[default]
     Alone,
-    /// Its own clients write.
+    /// A primary, which accepts writes.
     Primary,
     /// It follows a primary.
     Replica {
-        /// Whom; nobody while none is elected.
+        /// The primary; `None` while none is elected.
         upstream: Option<Upstream>,
         /// The connection.
         link: SinkStatus,
-        /// For how long it cannot show that it has everything.
+        /// The time since the replica was last known to be up to date.
         staleness: Option<Duration>,
-        /// Whether the state may be shown.
+        /// Whether reads are served.
         is_shown: bool,
     },
 }

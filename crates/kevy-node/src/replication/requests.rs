@@ -34,12 +34,12 @@ pub enum RoleWish {
         host: String,
         /// The port of its clients.
         port: u16,
-        /// How long all of it may take.
+        /// The timeout of the whole failover.
         timeout: Duration,
     },
     /// Give a `FailOver` under way up.
     Abort,
-    /// What the election has decided, step by step, or what a replica outside of it has found. Nobody else can wish for it.
+    /// A change that the election or the finder has decided on. Clients cannot request it.
     Decided,
 }
 
@@ -98,7 +98,7 @@ impl Replication {
         all.filter(|replica| !replica.peer.is_empty())
     }
 
-    /// Embedded replicas have no port, and cannot lead.
+    /// The address of the most advanced replica. Embedded replicas have no port, and cannot lead.
     pub(crate) fn furthest_replica(&self, env: &Env) -> Option<(String, u16)> {
         let servers = self
             .connected_replicas(env)
@@ -140,7 +140,7 @@ impl Replication {
     }
 
     pub(crate) fn abort_failover(&mut self, caller: Caller) {
-        // Once the target was asked to lead there is no way back but its refusal.
+        // A failover can be aborted only before the target is asked to lead.
         if self.failover_state() == Some(FailoverState::WaitingForSync) {
             self.fail_change("the failover was aborted");
             self.reply(caller, Ok(()));

@@ -62,7 +62,7 @@ impl NodeRole {
         self.0 & (Self::IS_REPLICA | Self::FOLLOWS_REDIS | Self::IS_FENCED) != 0
     }
 
-    /// Whether its keys may be no state that the primary had.
+    /// Whether reads are refused, because the keys may be inconsistent.
     #[inline]
     pub(crate) fn is_hidden(self) -> bool {
         self.0 & Self::IS_HIDDEN != 0
@@ -115,7 +115,7 @@ impl SharedStreams {
         self.role.upstream.lock().clone()
     }
 
-    /// For how long a replica cannot show that it has everything; `None` if it never could.
+    /// The time since the replica was last known to be up to date; `None` if it never was.
     pub(super) fn staleness(&self, now: Instant) -> Option<Duration> {
         let nanos = self.role.current_at.load(Relaxed);
         (nanos > 0).then(|| now.saturating_since(Instant::from_nanos(nanos)))

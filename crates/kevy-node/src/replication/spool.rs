@@ -93,7 +93,7 @@ impl Spool {
         }
     }
 
-    /// The snapshot again, at most so many bytes at a time.
+    /// Hands out the spooled snapshot, in chunks of at most `most_bytes`.
     pub(super) fn poll_work(&mut self, most_bytes: usize) -> Option<Work> {
         if !self.has_work() {
             None

@@ -13,8 +13,8 @@ use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
 impl Replication {
-    /// The data is loaded, and `recovered` is what it is as replication counts it. Begins as the settings say; `None` on a standalone
-    /// node. All stores are latched.
+    /// The data is loaded, and `recovered` is its replication position. Begins as the settings say;
+    /// `None` on a standalone node. All stores are latched.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -88,7 +88,7 @@ impl Replication {
         cx.log.append_position(cx.env, &position);
     }
 
-    /// Begins to write: `recovered` is what there is. All stores are latched.
+    /// Starts as a primary at the `recovered` position. All stores are latched.
     pub(crate) fn start_as_primary(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -97,7 +97,7 @@ impl Replication {
         let is_empty = cx.stores.are_empty();
         let (mut history, offset) = match recovered {
             Some(position) => (position.history, position.offset),
-            // Only an empty key space is where every history begins.
+            // Offset 0 means an empty keyspace, so keys without a history start at 1.
             None if is_empty => (History::unknown(), 0),
             None => (History::unknown(), 1),
         };
@@ -152,8 +152,8 @@ impl Replication {
         Some(domain::History::new(ends.pop()?, ends))
     }
 
-    /// Begins to follow a primary, once there is one: `recovered` is what there is; `is_doubtful` if that is not known although
-    /// it was written.
+    /// Starts as a replica at the `recovered` position. `is_doubtful` says that the log has marked
+    /// its position as unknown.
     fn start_as_replica(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,

@@ -113,7 +113,7 @@ impl Replication {
         }));
     }
 
-    /// Nothing changes here for the time being. What there is can be fetched by whoever was elected in `epoch`.
+    /// Freezes the state, so that the winner of the election in `epoch` can catch up from it.
     pub(super) fn seal(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
         self.abandon_full_sync();
         self.tell_election(Notice::CatchingUp(false));
@@ -155,7 +155,7 @@ impl Replication {
         self.is_stopping = true;
     }
 
-    /// Says that what was taken is applied.
+    /// Reports `Stopped` once all received entries are applied.
     pub(crate) fn tell_stopped(&mut self) {
         let is_settled =
             self.pending.is_empty() && self.install.is_none() && self.is_redis_at_rest();
@@ -166,7 +166,7 @@ impl Replication {
         }
     }
 
-    /// Goes on following whom it followed.
+    /// Resumes following the same primary.
     pub(super) fn resume_following(&mut self, env: &Env) {
         let now = env.now().monotonic;
         if let Some(psync) = self.psync_mut() {
@@ -178,7 +178,7 @@ impl Replication {
         }
     }
 
-    /// Begins to write what follows on what is here: a new branch.
+    /// Becomes a primary, on a new branch that starts at the current state.
     pub(super) fn begin_to_lead(&mut self, cx: &mut Context<'_>, branch: HistoryId, epoch: Epoch) {
         self.leave_redis(cx.env);
         self.drop_upstream_links(cx.env);

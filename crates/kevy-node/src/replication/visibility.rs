@@ -14,7 +14,8 @@ use crate::base::Mutation;
 use kevy_log::Checkpoint;
 use kevy_proto::replication::HistoryId;
 
-/// `is_done` says that the step has been reported.
+/// The stages from stopping reads to serving them again. `is_done` says that the step has been
+/// reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Visibility {
     #[default]
@@ -23,14 +24,15 @@ pub(super) enum Visibility {
     Hiding {
         is_done: bool,
     },
-    /// It makes the old state durable, and pins its files.
+    /// The node makes the old state durable, and pins its files.
     Pinning {
         is_done: bool,
     },
     /// The checkpoint is written.
     Checkpointing,
     Hidden,
-    /// It makes the new state durable. That is interrupted if another snapshot begins to arrive meanwhile.
+    /// The node makes the new state durable. That is interrupted if another snapshot begins to
+    /// arrive meanwhile.
     Settling {
         is_done: bool,
         is_interrupted: bool,

@@ -16,9 +16,9 @@ use std::fmt;
 pub enum ReplicaQuestion {
     /// So many replicas have applied everything up to now (`WAIT`).
     Applied(usize),
-    /// It is durable (`WAITAOF`).
+    /// Everything up to now is durable (`WAITAOF`).
     Durable {
-        /// Whether here.
+        /// Whether the local log must be durable.
         here: bool,
         /// On how many replicas.
         replicas: usize,
@@ -104,14 +104,14 @@ impl fmt::Display for Token {
 pub enum Awaited {
     /// So many replicas have applied everything up to an entry.
     Applied {
-        /// How many.
+        /// The number of replicas required.
         replicas: usize,
         /// The entry.
         offset: u64,
     },
-    /// It is durable here, if that is wanted, and on so many replicas.
+    /// An entry is durable here, if that is wanted, and on so many replicas.
     Durable {
-        /// Whether here.
+        /// Whether the local log must be durable.
         here: bool,
         /// On how many replicas.
         replicas: usize,
@@ -130,7 +130,7 @@ pub enum Awaited {
 }
 
 impl ReplicaQuestion {
-    /// What it comes to on this node, as far as that is now.
+    /// Turns the question into the current offsets to wait for.
     pub(crate) fn awaited(
         &self,
         replication: Option<&Replication>,
@@ -165,7 +165,7 @@ impl ReplicaWait {
         feeds.map_or(0, |feeds| feeds.followers_with(&self.written, durably))
     }
 
-    /// What has come of it so far.
+    /// The reply for the progress so far.
     fn reply(&self, progress: Progress<'_>) -> Reply {
         let (replication, log) = (progress.replication, progress.log);
         let source = replication.map(|replication| &replication.source);
@@ -199,7 +199,7 @@ impl ReplicaWait {
     }
 }
 
-/// Somebody who waits.
+/// A client that waits for replicas or for the log.
 #[derive(Debug)]
 pub struct ReplicaWait {
     caller: Caller,
@@ -209,7 +209,8 @@ pub struct ReplicaWait {
     written: Written,
 }
 
-/// Those who wait. A standalone server has them too: it syncs its log, and may get replicas meanwhile.
+/// The waiting clients. A standalone server has them too: it syncs its log, and may get replicas
+/// meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Waits(Vec<ReplicaWait>);
 
@@ -299,7 +300,7 @@ impl ReplicaWait {
                 is_here
                     && source.map_or(0, |of| of.durable_on(offset)) + followers(true) >= replicas
             }
-            // Of another branch it is no use to wait.
+            // A token of an unknown branch will not be reached, so the wait ends at once.
             Awaited::Reached { branch, offset } => {
                 replication.and_then(|of| of.has_reached(branch, offset)) != Some(false)
             }
@@ -316,7 +317,7 @@ impl Replication {
         }?;
         let branches = position.history.branches();
         let at = branches.iter().position(|known| known.id == branch)?;
-        // What the branch had beyond where it was left is lost.
+        // Entries beyond the point where the branch was left are lost.
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         (offset <= end).then_some(position.offset >= offset && self.is_shown)
     }

@@ -20,7 +20,7 @@ pub(crate) struct Control {
     member: Member,
     /// Something was handed in since the member was last driven.
     is_due: bool,
-    /// What the member said after that: when it is due again, and whether it may have work.
+    /// When the member must be driven again.
     deadline: Instant,
     may_have_work: bool,
 
@@ -95,7 +95,7 @@ impl Control {
         })
     }
 
-    /// The machine, to hand something in.
+    /// The member's state machine. Borrowing it schedules the next drive.
     pub(crate) fn member(&mut self) -> &mut Member {
         self.is_due = true;
         &mut self.member
@@ -215,7 +215,7 @@ impl Control {
     }
 
     pub(crate) fn sent(&mut self, link: LinkId, count: usize) {
-        // That may end the connection, or make room for an acknowledgement.
+        // A completed send may end the connection, or make room for an acknowledgement.
         self.is_due |= self.member.handle_sent(link, count);
     }
 }

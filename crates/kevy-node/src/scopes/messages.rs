@@ -20,7 +20,7 @@ pub enum ScopeMessage {
     FirstWrite(ScopeIndex),
     /// To shard 0: a barrier or a flush is done.
     Stepped(StepResult),
-    /// Who answers what from now on.
+    /// The new view of which member serves which scope.
     View(View),
     /// Confirm this barrier: no command of this shard runs under an earlier view.
     Mark(u64),

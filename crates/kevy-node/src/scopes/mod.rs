@@ -55,7 +55,7 @@ pub(crate) enum Event {
     ToShard(ShardId, ScopeMessage),
     ToAllShards(ScopeMessage),
     Reply(Caller, Reply),
-    /// The lease may be another.
+    /// The view has changed, and perhaps the lease with it.
     ViewChanged,
     /// This member has stopped writing a scope.
     Closed,
@@ -71,7 +71,7 @@ pub(crate) enum Event {
 #[derive(Debug)]
 pub(crate) struct Scoping {
     router: Arc<Router>,
-    /// Who answers what; none before the machine has said it: then nobody writes.
+    /// Which member serves which scope. Until the first view arrives, nothing is written.
     view: Option<View>,
     /// Scopes that were this member's to write and are not known to be another's: what was written is acknowledged only while
     /// the lease lasts.
@@ -86,9 +86,10 @@ pub(crate) struct Scoping {
     flushing: Vec<(u64, Durability, u64)>,
     /// On shard 0, once all shards have started.
     control: Option<Box<Control>>,
-    /// On shard 0, until then: how many shards have.
+    /// On shard 0: how many shards have started.
     started: u16,
-    /// On shard 0, until then: the history of the keys, if they are a copy of an electing group.
+    /// On shard 0, until all shards have started: the history of the keys, if they are a copy of an
+    /// electing group.
     elected: Option<History>,
     forwarding: Forwarding,
     waits: waiting::Waits,
@@ -328,7 +329,7 @@ impl Scoping {
         self.events.push(Event::ToShard(ShardId(0), message));
     }
 
-    /// Takes over who answers what from now on.
+    /// Adopts a new view of which member serves which scope.
     fn take_view(&mut self, view: View, now: Instant) {
         let own = self.router.membership().own().id;
         self.note_changes(&view, own, now);

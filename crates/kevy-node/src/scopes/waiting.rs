@@ -19,7 +19,7 @@ const PASS_ON_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Waits {
     /// By scope.
     scopes: Vec<Change>,
-    /// The latest of their times.
+    /// The latest deadlines over all scopes.
     latest: Change,
     /// The keys under no scope were handed over, and clients are about to be disconnected.
     awaits_disconnect: bool,

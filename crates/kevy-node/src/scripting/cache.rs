@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// How many scripts of `SCRIPT LOAD` are kept, and as many of `EVAL`; then the oldest of that kind are forgotten.
 pub(crate) const CACHED_SCRIPTS: usize = 65_536;
-/// The same in bytes.
+/// The limit on the bytes of each kind of cached scripts.
 pub(crate) const CACHED_SCRIPT_BYTES: usize = 64 * 1024 * 1024;
 /// What a script costs beside its text, in bytes, by estimate.
 const SCRIPT_OVERHEAD_BYTES: usize = 448;
@@ -26,7 +26,7 @@ pub(crate) type Digest = [u8; 40];
 pub(crate) struct Script {
     /// Its text.
     pub(crate) source: Bytes,
-    /// What its first line says, if it has one that says something.
+    /// The flags in the script's shebang line, if it has one.
     pub(crate) flags: Option<ScriptFlags>,
     pub(crate) analysis: Analysis,
     /// It came by `SCRIPT LOAD`, so its clients may have no text to send again.
@@ -38,7 +38,7 @@ pub(crate) struct Script {
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
     scripts: HashMap<Digest, Script, FixedState>,
-    /// Those of `EVAL`, and those of `SCRIPT LOAD`.
+    /// The scripts of `EVAL`, and those of `SCRIPT LOAD`.
     kinds: [Arrivals; 2],
     arrivals: u64,
     flushes: u64,
@@ -75,7 +75,7 @@ impl ScriptCache {
         self.insert(digest, script);
     }
 
-    /// From now on only other loaded scripts can take the place of this one.
+    /// Marks a script as loaded by `SCRIPT LOAD`, so that scripts of `EVAL` cannot evict it.
     pub(crate) fn keep(&mut self, digest: Digest) {
         if let Some(script) = self.remove(&digest) {
             let is_loaded = true;
@@ -139,17 +139,16 @@ impl ScriptCache {
         self.version
     }
 
-    /// How often all were forgotten.
+    /// How often the cache was flushed.
     pub(crate) fn flushes(&self) -> u64 {
         self.flushes
     }
 
-    /// How many there are.
     pub(crate) fn len(&self) -> usize {
         self.scripts.len()
     }
 
-    /// What they need, in bytes, by estimate.
+    /// The estimated memory of the cached scripts.
     pub(crate) fn len_bytes(&self) -> usize {
         self.kinds[0].source_bytes + self.kinds[1].source_bytes + self.len() * SCRIPT_OVERHEAD_BYTES
     }

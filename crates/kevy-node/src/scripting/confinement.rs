@@ -9,7 +9,8 @@ use kevy_proto::command::{Flags, Keys, Placement};
 pub(crate) enum Confinement {
     /// Its declared keys.
     Keys,
-    /// Those, and `TIME`. In a batch, a pipeline of such scripts could see the clock run backwards.
+    /// Its declared keys, and `TIME`. In a batch, a pipeline of such scripts could see the clock
+    /// run backwards.
     KeysAndClock,
     None,
 }
@@ -82,7 +83,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
     let is_plain = command.subcommands.is_empty()
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
-        // These may have to be staged, after a dry run.
+        // Renames may have to be staged, after a dry run.
         && !command.kind().renames();
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),

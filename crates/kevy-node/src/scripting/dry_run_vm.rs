@@ -8,7 +8,7 @@ use kevy_proto::command::Kind;
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
 
-/// How many scripts and functions it knows. Then it begins anew.
+/// How many scripts and functions the dry-run state caches before it is reset.
 const KNOWN_SOURCES: usize = 256;
 
 /// Only code that may rename a key is compiled here, so most servers never start it.
@@ -41,7 +41,7 @@ impl DryRunVm {
             let (_, library) = scripts.libraries.library_of(args.at(1))?;
             (args.at(1), library.code.clone())
         };
-        // A source that is kept here keeps its address.
+        // Comparing pointers suffices: a source that is held here cannot be freed or moved.
         let is_same = |(known, _): &(Bytes, _)| known.as_ptr() == source.as_ptr();
         if !self.known.get(name).is_some_and(is_same) {
             if self.known.len() >= KNOWN_SOURCES {
@@ -75,7 +75,7 @@ impl DryRunVm {
     }
 }
 
-/// Whether the source has a quoted string that is the name of such a command.
+/// Whether the source has a quoted string that is the name of a renaming command.
 fn names_rename(source: &[u8]) -> bool {
     let rows = kevy_engine::commands::families().flatten();
     rows.filter(|row| row.kind().renames()).any(|row| {

@@ -28,7 +28,7 @@ impl Scripts {
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
         let (code, digest) = (self.learn_script(source)?, self.recent.digest(source));
         self.change_cache(|cache| {
-            // Another shard may have made it forget the script meanwhile.
+            // Another shard may have evicted the script meanwhile.
             cache.add(digest, Bytes::copy_from_slice(source), code.flags());
             cache.keep(digest);
         });
@@ -177,7 +177,7 @@ impl Scripts {
     }
 }
 
-/// Whether the number of keys is one, and so many arguments follow it.
+/// Checks that the key count is a valid number, and that so many arguments follow it.
 pub(crate) fn check_keys(args: Args<'_>, no_number: ErrorReply) -> Result<(), ErrorReply> {
     let count = integer(args.at(2)).map_err(|_| no_number)?;
     if count > args.len() as i64 - 3 {

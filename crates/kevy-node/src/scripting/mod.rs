@@ -51,7 +51,7 @@ pub(crate) struct Scripts {
     /// Scripts that the cache has at `known_version`. Locking it for each call would write to memory that all cores use.
     known: HashMap<Digest, Analysis, FixedState>,
     known_version: u64,
-    /// The one that was looked up last. A call asks several times.
+    /// The script that was looked up last. A call asks several times.
     last_known: Option<(Digest, Analysis)>,
     libraries: Libraries,
     confined: function_vm::Confined,
@@ -85,19 +85,19 @@ pub struct ScriptingReport {
 #[derive(Debug, Default)]
 pub(crate) struct SharedScripts {
     cache: RwLock<ScriptCache>,
-    /// That of `cache`.
+    /// The version of `cache`, readable without its lock.
     version: CachePadded<AtomicU64>,
     functions: Arc<Mutex<FunctionVm>>,
     libraries: Mutex<SharedLibraries>,
-    /// That of `libraries`.
+    /// The version of `libraries`, readable without its lock.
     libraries_version: CachePadded<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
 struct SharedLibraries {
-    /// How often they were changed.
+    /// How often the libraries were changed.
     version: u64,
-    /// By name.
+    /// The source of each library, by name.
     texts: BTreeMap<String, Bytes>,
     /// For each of the last versions, the one library in which it differs from that before it.
     recent: VecDeque<String>,
@@ -170,7 +170,7 @@ impl Scripts {
         self.vm = Some(vm);
     }
 
-    /// How much there is.
+    /// The counts and sizes of scripts and functions, for `INFO`.
     pub(crate) fn scripting_report(&self) -> ScriptingReport {
         let Self { vm, libraries, .. } = self;
         let cache = self.shared.cache.read();

@@ -50,7 +50,7 @@ fn events(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn events_of_a_key_keep_their_order_wherever_they_are_heard() {
+fn events_of_a_key_reach_subscribers_of_any_shard_in_order() {
     let mut process = Process::new(3, 6);
     configure(&mut process, "notify-keyspace-events", "KA");
     let [a, b] = [key_on("a", 0, 3), key_on("b", 1, 3)];
@@ -91,7 +91,7 @@ fn events_of_a_key_keep_their_order_wherever_they_are_heard() {
 }
 
 #[test]
-fn expiry_is_told_when_it_happens() {
+fn an_expired_event_is_published_when_the_key_expires() {
     let mut process = Process::new(2, 7);
     configure(&mut process, "notify-keyspace-events", "Ex");
     let subscriber = connect(&mut process, 0, 0);
@@ -151,7 +151,7 @@ fn monitors_see_the_commands_of_all_shards() {
 }
 
 #[test]
-fn a_monitor_that_does_not_keep_up_is_cut() {
+fn a_slow_monitor_is_disconnected() {
     let mut process = Process::new(2, 9);
     configure(
         &mut process,
@@ -181,7 +181,7 @@ fn a_monitor_that_does_not_keep_up_is_cut() {
 // ---- pauses ------------------------------------------------------------------------------------------------------
 
 #[test]
-fn writes_wait_for_the_end_of_a_pause_to_the_moment() {
+fn writes_wait_exactly_until_a_pause_ends() {
     let mut process = Process::new(3, 10);
     pass(&mut process, 1000);
     let client = connect(&mut process, 0, 0);
@@ -228,7 +228,7 @@ fn an_unpause_lets_everybody_go_on() {
     assert_eq!(taken(&mut process, writer), "*1\r\n+OK\r\n+PONG\r\n");
     process.ask(client, "CLIENT PAUSE 100 ALL");
     assert_eq!(process.ask(writer, "PING"), "");
-    // Its sender is gone before the end.
+    // The writer disconnects before the pause ends.
     process.shards[1].handle_disconnected(writer.1);
     pass(&mut process, 200);
     assert_eq!(process.ask(client, "PING"), "+PONG\r\n");

@@ -34,7 +34,7 @@ impl Shard {
             }
             Query::Configure(settings) => return self.take_settings(caller, *settings),
             Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
-            // The asking shard has done it at the place of the command, for the stores, too.
+            // The asking shard has already reset its own counters and those of the stores.
             Query::ResetStats if caller.0 == self.env.id() => Answer::Done,
             Query::ResetStats => {
                 self.metrics.reset_stats(&self.env);
@@ -145,7 +145,8 @@ impl Shard {
         (self.clients).unblock_client(&mut self.env, &mut self.metrics, connection, with_error)
     }
 
-    /// Notes that a connection listens for changes of keys; 1 if who is to be told in its place is here.
+    /// Registers a connection's tracked prefixes. Returns 1 if the `redirect` target is on this
+    /// shard.
     fn begin_listening(
         &mut self,
         connection: ConnectionId,
@@ -173,7 +174,7 @@ impl Shard {
             .configure_store(&self.env, &mut self.stores, self.env.id());
         self.note_replicated();
         self.publish_admission();
-        // From the reply on nothing that anybody has seen may be lost.
+        // After a switch to `always`, all earlier writes must be durable before the reply.
         let is_stricter =
             !was_always && self.env.settings().persistence.appendfsync == AppendFsync::Always;
         if is_stricter {
@@ -207,7 +208,8 @@ impl Shard {
             .filter(|session| filter.suits(session, self.env.now().monotonic))
     }
 
-    /// Closes the sessions that suit, the asking one (which waits for the answer) only after its reply.
+    /// Closes the sessions that match, the asking one (which waits for the answer) only after its
+    /// reply.
     fn kill(&mut self, filter: &ClientFilter) -> usize {
         let victims: Vec<Slot> = self
             .sessions_of(filter)

@@ -9,7 +9,7 @@ use kevy_replicate::PUBLICATION_BYTES;
 const NOBODY: ConnectionId = ConnectionId(0);
 
 impl Shard {
-    /// Right before replication takes the same messages.
+    /// Sends published messages to the other members, just before replication takes them.
     pub(super) fn send_publications_to_members(&mut self) {
         if self.clients.own_relayed().next().is_none() {
             return;
@@ -41,7 +41,8 @@ impl Shard {
         }
     }
 
-    /// After a change, and in the cron. A new link gets all libraries, so a member that was down catches up.
+    /// Sends the libraries to the other members after a change, and in the cron. A new link gets
+    /// all libraries, so a member that was down catches up.
     pub(super) fn send_libraries_to_members(&mut self) {
         if !self.scripts.has_library_changes() {
             return;

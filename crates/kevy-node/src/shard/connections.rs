@@ -42,7 +42,7 @@ impl Owner {
 impl Shard {
     #[inline]
     pub(super) fn owner_of(&self, slot: Slot) -> Owner {
-        // Members begin after replication.
+        // Without replication or scopes, every connection is a client's.
         if self.replication.is_none() && self.scopes.is_none() {
             return Owner::Clients;
         }
@@ -90,7 +90,7 @@ impl Shard {
     /// A connection that was asked for could not be made.
     pub fn handle_not_connected(&mut self, number: u64, reason: &str) {
         match Owner::of_number(number) {
-            // It is asked for again.
+            // The cron retries keep-alive connections.
             _ if is_of_keep_alive(number) => {}
             _ if is_of_inquiry(number) => self.durability.inquiry_not_connected(number),
             Owner::Peers(link) => {
@@ -402,7 +402,7 @@ impl Shard {
 
     /// The next session that was not read for a while and wants to be read again.
     pub fn poll_readable(&mut self) -> Option<Slot> {
-        // Whoever is not read because of that would only come back.
+        // Under backpressure a session would only be queued again.
         if self.is_congested() {
             return None;
         }
@@ -437,13 +437,14 @@ impl Shard {
             return false;
         };
         match session.state {
-            // Also of who waits for long the end must be noticed; `client_query_buffer_limit` bounds what comes before it.
+            // Keep reading a blocked client, to notice a disconnect. `client_query_buffer_limit`
+            // bounds its input.
             State::Blocked if session.is_blocked() => true,
             State::Blocked | State::Paused | State::Parked => {
                 session.is_throttled |= session.input_bytes() >= BLOCKED_INPUT_BYTES;
                 !session.is_throttled
             }
-            // Of a draining session the end of the stream must still be noticed.
+            // Keep reading a draining session, to notice a disconnect.
             State::Open | State::Draining => true,
         }
     }

@@ -1,4 +1,4 @@
-//! What a shard does some times a second.
+//! A shard's periodic work.
 
 use super::Shard;
 use std::time::Duration;

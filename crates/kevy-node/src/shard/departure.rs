@@ -58,7 +58,7 @@ impl Shard {
             }
         } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
-            // A first replica has come just now, so other shards leave it to this one.
+            // A first replica has come just now, so other shards leave the shutdown to this one.
             if self.env.id() == ShardId(0) && self.replication.is_none() && self.may_have_replicas()
             {
                 self.shut_all_down();

@@ -182,7 +182,7 @@ impl Shard {
                 || self.env.has_scopes());
         if is_wanted != self.durability.awaits_replicas() {
             if !is_primary {
-                // What has not got there is the next primary's to decide.
+                // The next primary decides the fate of writes that have not reached the replicas.
                 self.give_up_on_replicas();
             }
             self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));

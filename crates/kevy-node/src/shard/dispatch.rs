@@ -1,4 +1,4 @@
-//! What other shards say, and who hears it.
+//! Dispatches the messages of other shards.
 
 use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
@@ -77,7 +77,7 @@ impl Shard {
         }
     }
 
-    /// Another shard said something beside a slow script. Replies are passed on; all else waits.
+    /// Handles another shard's message during a slow script. Replies are passed on; all else waits.
     pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
         self.durability.look_again();
         if matches!(
@@ -99,7 +99,8 @@ impl Shard {
 
     fn prepare_for(&mut self, message: &Message) {
         self.flush_batches_for(message);
-        // These carry the requests of other shards' clients, whose timeouts count from now.
+        // These messages carry the requests of other shards' clients, whose timeouts count from
+        // now.
         if matches!(
             message,
             Message::Ask(..) | Message::Control(_) | Message::ToNode(_) | Message::Scope(_)

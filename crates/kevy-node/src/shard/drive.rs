@@ -122,7 +122,8 @@ struct Driver {
     release_at: Option<Instant>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
-    /// Connections that the host wants on another shard. Empty between uses; kept for its memory.
+    /// Connections that the host wants on another shard. Empty between uses; kept to reuse the
+    /// allocation.
     leaving: Vec<Slot>,
     has_work_left: bool,
     /// Operations on files that have not ended.
@@ -152,7 +153,8 @@ impl Driver {
     // `perfgate --instructions` counts what runs below this name.
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
-        // First of all: a slow script may begin, or be waited for, in any handler.
+        // Queue the events first, because a slow script may begin, or be waited for, in any
+        // handler.
         self.queue_events();
         shard.note_polled();
         let now = host.borrow().now();
@@ -289,7 +291,7 @@ impl Driver {
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
     }
 
-    /// Returns whether there were any.
+    /// Starts the disk operations that are due. Returns whether there were any.
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) -> bool {
         let mut has_started = false;
         while let Some(operation) = shard.poll_disk() {

@@ -14,7 +14,8 @@ use crate::{election, scopes};
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// How long requests are held at most until all shards know that all can serve: messages take no time to speak of.
+/// The longest pause of requests while the shards confirm the start. It normally ends almost at
+/// once.
 const HOLD_MAX: Duration = Duration::from_mins(1);
 
 impl Shard {
@@ -33,7 +34,7 @@ impl Shard {
         Some(result)
     }
 
-    /// The same on shard 0 alone.
+    /// As `with_log`, but only on shard 0.
     pub(super) fn with_own_log<R>(
         &mut self,
         call: impl FnOnce(&mut Log, &mut Env, &mut Stores) -> R,
@@ -229,7 +230,8 @@ impl Shard {
                 self.with_replication(|replication, _| replication.quiesced());
             }
             Event::Promoted => {
-                // Not only at the end of this turn: a write may be the next message.
+                // Require replicas now, not at the end of the turn: the next message may be a
+                // write.
                 self.note_replicated();
                 if self.env.elects() {
                     self.open_epoch();

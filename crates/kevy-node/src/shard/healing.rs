@@ -111,7 +111,7 @@ pub async fn set_damage_aside(
     if !is_marked {
         return Ok(None);
     }
-    // The data began with these, and the next start would load them again.
+    // Move the imported Redis files too, or the next start would load them again.
     let imported: Vec<_> = startup.redis_files.iter().map(String::as_str).collect();
     Ok(set_aside(disk, reason, &imported, unix_ms).await?)
 }

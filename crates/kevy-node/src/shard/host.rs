@@ -1,5 +1,6 @@
-//! What the node needs of an operating system, as traits. Two hosts implement them: glommio in production (`kevy`),
-//! turmoil in simulation (`kevy-sim`). Nothing else of the node touches sockets, files, clocks or dice.
+//! What the node needs of an operating system, as traits. Two hosts implement them: glommio in
+//! production (`kevy`), turmoil in simulation (`kevy-sim`). Nothing else of the node touches
+//! sockets, files, clocks or entropy.
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
 
@@ -34,16 +35,16 @@ pub trait Entropy {
 pub enum Event {
     /// A connection was accepted, or made ([`Door::Upstream`]), at `slot`.
     Connected {
-        /// Its place until it is closed.
+        /// The connection's index until it is closed.
         slot: Slot,
-        /// Who it is.
+        /// The connection's addresses and kind.
         peer: Peer,
     },
     /// A connection that the shard asked for was not made.
     NotConnected {
         /// The number it was asked with.
         number: u64,
-        /// Why, for the operator.
+        /// The reason, for the log.
         reason: String,
     },
     /// There may be bytes to read, or the end of the stream. Edge-triggered: read until [`Received::Nothing`] or a short read.
@@ -89,9 +90,9 @@ pub const MAX_CONNECTS: usize = 16;
 /// How long a shard is willing to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// Not at all: there is work left, only collect what has happened.
+    /// Do not wait: there is work left, only collect what has happened.
     pub none: bool,
-    /// At most until then.
+    /// The latest time to return.
     pub deadline: Instant,
     /// Answers of other shards are outstanding: it pays to poll a little longer before parking.
     pub expects_messages: bool,
@@ -198,7 +199,7 @@ pub trait Transport {
 
 /// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.
 pub trait Mesh {
-    /// Queues `message` for `to` and rings its doorbell if it sleeps.
+    /// Queues `message` for `to` and wakes that shard if it sleeps.
     ///
     /// # Errors
     /// Gives the message back if the queue is full; the caller keeps it and stops reading from its clients meanwhile.

@@ -129,8 +129,8 @@ impl Shard {
         Self::with_memory(config, &GroupMemory::default())
     }
 
-    /// The same for a node with a data directory. Otherwise a member that is being removed from `[cluster] peers` counts as down,
-    /// and an outside replica forgets its group at each start.
+    /// As `new`, for a node with a data directory. Otherwise a member that is being removed from
+    /// `[cluster] peers` counts as down, and an outside replica forgets its group at each start.
     pub fn with_memory(config: ShardConfig, memory: &GroupMemory) -> Self {
         let (env, commands) = (Env::new(config, memory), CommandTable::new());
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
@@ -235,7 +235,8 @@ impl Shard {
         self.handle_local();
     }
 
-    /// Goes on with the log, replication and the replies that wait for them: once a turn, when all that came was handed in.
+    /// Advances the log, replication and the replies that wait for them: once a turn, after all
+    /// input is handled.
     pub fn replicate(&mut self) {
         if !self.stores.has_joined() {
             return;
@@ -309,7 +310,7 @@ impl Shard {
         }
     }
 
-    /// Another shard said something.
+    /// Handles a message from another shard.
     pub fn handle_message(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
         // Any message may stand for a wake-up.

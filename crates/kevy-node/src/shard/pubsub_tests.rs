@@ -89,7 +89,7 @@ fn confirmations_count_as_in_redis() {
 }
 
 #[test]
-fn a_resp2_subscriber_may_do_little_else() {
+fn a_resp2_subscriber_is_refused_ordinary_commands() {
     let mut process = Process::new(2, 2);
     for subscribe in ["SUBSCRIBE a", "PSUBSCRIBE a", "SSUBSCRIBE a"] {
         let client = connect(&mut process, 0, 0);
@@ -274,7 +274,7 @@ fn a_confirmation_comes_before_the_messages_it_announces() {
 }
 
 #[test]
-fn pubsub_tells_of_the_whole_process() {
+fn pubsub_reports_the_subscriptions_of_all_shards() {
     let mut process = Process::new(3, 5);
     for shard in 0..3 {
         let client = connect(&mut process, shard, 0);
@@ -329,7 +329,7 @@ fn pubsub_tells_of_the_whole_process() {
 }
 
 #[test]
-fn who_goes_away_leaves_nothing() {
+fn a_disconnected_client_leaves_no_subscriptions() {
     let mut process = Process::new(2, 6);
     let subscriber = connect(&mut process, 0, 0);
     process.ask(subscriber, "SUBSCRIBE a b\r\nPSUBSCRIBE *\r\nSSUBSCRIBE s");
@@ -397,7 +397,7 @@ fn a_subscriber_that_does_not_read_is_closed_at_its_own_limit() {
 }
 
 #[test]
-fn subscribers_are_never_idle() {
+fn subscribers_are_exempt_from_the_idle_timeout() {
     let mut process = Process::new(1, 8);
     let subscriber = connect(&mut process, 0, 0);
     let idle = connect(&mut process, 0, 1);
@@ -413,7 +413,7 @@ fn subscribers_are_never_idle() {
 }
 
 #[test]
-fn within_exec_a_publisher_hears_what_it_listens_to_when_it_publishes() {
+fn within_exec_a_publisher_gets_messages_for_its_subscriptions_at_that_point() {
     let mut process = Process::new(2, 4);
     let (client, other) = (
         connect_resp3(&mut process, 0, 0),

@@ -37,9 +37,9 @@ pub struct Health {
 pub struct Durations {
     /// As in `INFO commandstats`.
     pub command: &'static str,
-    /// Each of them.
+    /// The distribution of the durations.
     pub histogram: Histogram,
-    /// All together.
+    /// The sum of the durations.
     pub total: Duration,
 }
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Shard {
-    /// Begins as the settings say.
+    /// Starts replication in the role that the settings name.
     pub(super) fn start_replication(&mut self, recovered: Option<Position>) {
         let is_lost = recovered
             .as_ref()
@@ -267,8 +267,8 @@ impl Shard {
         self.durability.look_again();
     }
 
-    /// Those who wait for keys are told that this node does not write; who waits for replicas, if that is for good, that nobody
-    /// knows what will become of it.
+    /// Unblocks the clients that wait for keys. If the role is lost `for_good`, writes that wait
+    /// for replicas are abandoned too.
     fn take_deposition(&mut self, for_good: bool) {
         self.clients
             .unblock_writers(&mut self.env, &mut self.metrics);
@@ -300,7 +300,8 @@ impl Shard {
         } else if matches!(wish, RoleWish::Follow { .. })
             && let Some(Some(why)) = self.with_replication(|of, cx| of.refusal_to_follow(cx))
         {
-            // Asked again once writes have stopped; this spares a busy group that pause.
+            // This is checked again once writes have stopped. Refusing early spares a busy group
+            // that pause.
             self.reply(
                 caller,
                 Answer::Failed(ErrorReply::Other(format!("ERR {ELECTED}; {why}").into())),

@@ -33,7 +33,7 @@ pub async fn resume_scopes(
         Memory::Known(memory) => !memory.forgotten,
         Memory::Stored(state) => !state.memory.forgotten,
     };
-    // Release f2dc398 leaves the file behind, and does not write the other one.
+    // Release f2dc398 leaves `SCOPE_MEMORY_FILE` behind, and does not write `WRITERS_FILE`.
     let is_left_behind =
         epoch(disk).await? > Epoch(0) && read(disk, WRITERS_FILE, 1).await?.is_none();
     if has_joined && !is_left_behind {
@@ -43,7 +43,8 @@ pub async fn resume_scopes(
         settings.cluster.scopes = Some(String::new());
         return Ok(());
     }
-    // The other file stays for one run, and tells the election that the last primary may still run with scopes.
+    // `WRITERS_FILE` stays for one run, and tells the election that the last primary may still run
+    // with scopes.
     remove(disk, SCOPE_MEMORY_FILE).await
 }
 
@@ -60,7 +61,7 @@ pub async fn prepare_restart(
         Some(Exit::Primary(term)) => keep_data(disk, &restart.settings, term).await,
         Some(Exit::Unchanged) => remove(disk, SCOPE_MEMORY_FILE).await,
         Some(_) => {
-            // The data began with these, and the next start would load them again.
+            // Move the imported Redis files too, or the next start would load them again.
             let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE];
             first.extend(restart.startup.redis_files.iter().map(String::as_str));
             if let Some(aside) = set_aside(disk, AsideReason::Unwanted, &first, unix_ms).await? {

@@ -399,7 +399,7 @@ fn a_client_that_goes_away_leaves_nothing_behind() {
     process.shards[0].handle_disconnected(client.1);
     process.settle();
     assert_eq!(process.shards[0].poll_close(), Some(client.1));
-    // Another one at the same place gets none of its replies.
+    // A new client in the same slot gets none of the old one's replies.
     let other = process.connect(0, 0, Door::Main);
     process.settle();
     assert_eq!(
@@ -424,7 +424,7 @@ fn shard_ports_redirect_single_keys_and_serve_everything_else() {
 }
 
 #[test]
-fn too_many_clients_are_told_so() {
+fn clients_beyond_maxclients_get_an_error() {
     let mut process = Process::new(1, 7);
     let peer = Peer {
         door: Door::Main,

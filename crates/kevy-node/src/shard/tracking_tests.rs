@@ -18,7 +18,7 @@ fn invalidate(keys: &[&str]) -> String {
 const EVERYTHING: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 #[test]
-fn whoever_has_read_a_key_hears_of_its_change_once() {
+fn a_reader_gets_one_invalidation_for_a_changed_key() {
     let mut process = Process::new(4, 1);
     let writer = connect(&mut process, 3, 0);
     let reader = connect_resp3(&mut process, 0, 0);
@@ -94,7 +94,7 @@ fn listeners_hear_of_prefixes_wherever_the_keys_are() {
 }
 
 #[test]
-fn each_prefix_is_told_of_by_itself_and_earlier_reads_no_more() {
+fn bcast_sends_a_message_per_prefix_and_none_for_earlier_reads() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 4);
         let writer = connect_resp3(&mut process, 0, 0);
@@ -113,7 +113,7 @@ fn each_prefix_is_told_of_by_itself_and_earlier_reads_no_more() {
 }
 
 #[test]
-fn another_connection_is_told_in_place_of_the_reader() {
+fn redirect_sends_invalidations_to_another_connection() {
     let mut process = Process::new(3, 3);
     let listener = connect(&mut process, 2, 0);
     let id = process.ask(listener, "CLIENT ID");
@@ -143,7 +143,7 @@ fn another_connection_is_told_in_place_of_the_reader() {
 }
 
 #[test]
-fn the_table_gives_keys_up_with_word_to_their_readers() {
+fn a_full_tracking_table_invalidates_the_keys_that_it_drops() {
     let mut process = Process::new(2, 4);
     let reader = connect_resp3(&mut process, 0, 0);
     process.ask(reader, "CLIENT TRACKING ON");
@@ -167,7 +167,7 @@ fn the_table_gives_keys_up_with_word_to_their_readers() {
 }
 
 #[test]
-fn what_expires_or_is_evicted_is_forgotten_even_by_its_own_writer() {
+fn expiry_and_eviction_invalidate_a_key_even_for_its_writer() {
     let mut process = Process::new(2, 5);
     let reader = connect_resp3(&mut process, 0, 0);
     process.ask(reader, "CLIENT TRACKING ON NOLOOP");

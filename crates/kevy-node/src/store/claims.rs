@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// What is done once a claim is held.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waiting {
-    /// A shard is told, and holds it until it says otherwise.
+    /// The requesting shard is notified, and holds the claim until it releases it.
     Holder(TransactionId, Access),
     /// The files are read back; the claim is held under this name meanwhile.
     Reload(TransactionId),
@@ -19,7 +19,7 @@ pub(crate) enum Waiting {
 pub(super) struct Claims {
     table: LockTable,
     waiting: BTreeMap<Ticket, Waiting>,
-    /// Those that are held across turns.
+    /// The claims that are held across turns.
     held: BTreeMap<TransactionId, (Ticket, Access)>,
 }
 

@@ -40,7 +40,7 @@ impl Stores {
             return self.stage_flush(id, barrier);
         }
         let (store, effects) = self.with_effects(id);
-        // From this size on they would be written alone anyway.
+        // From this size on the effects would be written alone anyway.
         let long_bytes = env.large_value_bytes().unwrap_or(EARLY_LOG_BYTES);
         if effects.encoded().bytes().len() >= long_bytes
             && !(store.log.has_staged() || store.is_observed())
@@ -134,7 +134,7 @@ impl Stores {
         committing.has_large_commits |= before < EARLY_LOG_BYTES && after >= EARLY_LOG_BYTES;
         committing.owes_collection = true;
         if before == 0 {
-            // The lane has been listed.
+            // The commit has added the lane to the shared list of non-empty lanes.
             self.count(Sharing::CounterWrites);
         }
         epoch

@@ -52,7 +52,8 @@ pub(crate) struct Store {
     pub(super) reported_bytes: usize,
     pub(super) credit_bytes: usize,
     pub(super) policy: EvictionPolicy,
-    /// How many keys could go when it was last sampled, unless what it published then is void.
+    /// The number of evictable keys at the last sample; `None` if the published scores are
+    /// outdated.
     pub(super) ranked_keys: Option<usize>,
 }
 
@@ -113,7 +114,7 @@ impl Store {
         self.choose_effect_forms();
     }
 
-    /// Takes what a simulation wants otherwise.
+    /// Applies a simulation's overrides.
     pub(crate) fn adopt_injection(&mut self, env: &Env) {
         if let Some(bytes) = env.large_value_bytes() {
             self.keyspace.set_large_value_bytes(bytes);

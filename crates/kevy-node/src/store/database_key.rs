@@ -9,7 +9,7 @@ pub(crate) struct DatabaseKey {
     pub(crate) key: Vec<u8>,
 }
 
-/// The same without a copy. Both hash alike.
+/// A borrowed `DatabaseKey`. Both hash alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct KeyRef<'a> {
     pub(crate) database: u32,

@@ -6,7 +6,7 @@ use kevy_proto::ids::ShardId;
 use kevy_scope::ScopeIndex;
 use std::sync::Arc;
 
-/// Some scopes. Of more than 64, it may seem to hold more than it was given.
+/// A set of scopes. With more than 64 scopes it may report false positives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ScopeSet(u64);
 

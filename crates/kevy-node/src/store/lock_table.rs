@@ -18,9 +18,9 @@ pub enum Claim {
 /// How a claim uses what it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Reads: goes together with other reads.
+    /// A read, which is compatible with other reads.
     Shared,
-    /// Changes: goes together with nothing.
+    /// A write, which conflicts with every other claim.
     Exclusive,
 }
 
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_shard_waits_for_all_and_holds_up_all() {
+    fn a_claim_on_the_whole_shard_waits_for_earlier_claims_and_blocks_later_ones() {
         let mut table = LockTable::new();
         let (one, _) = table.enqueue(keys(&[1], Access::Exclusive));
         let (whole, held) = table.enqueue(Claim::Whole(Access::Shared));

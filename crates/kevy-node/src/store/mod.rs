@@ -73,7 +73,7 @@ pub(crate) struct Stores {
     counts: [Cell<u64>; Sharing::FIELDS.len()],
     /// Effects of the command at work.
     effects: Effects,
-    /// The effects of the unit at work, for the followers of scopes.
+    /// What this shard and the others have published about refusals.
     admission: AdmissionView,
     claims: Claims,
     committing: Committing,

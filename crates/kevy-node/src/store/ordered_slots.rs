@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 /// Slots that are equal modulo this share a counter.
 const COUNTERS: usize = 4096;
 
-/// Counts rise only under the permit, so its holder misses none.
+/// Counts ordered waiters by slot. Counts rise only under the permit, so its holder misses none.
 #[derive(Debug)]
 pub(crate) struct OrderedSlots {
     total: AtomicUsize,
@@ -34,7 +34,7 @@ impl OrderedSlots {
         self.has_wrong_type.load(Relaxed)
     }
 
-    /// This holds until no ordered waiter is left.
+    /// Sets `has_wrong_type`, which stays set until no ordered waiter is left.
     pub(crate) fn note_wrong_type(&self) {
         self.has_wrong_type.store(true, Relaxed);
     }

@@ -22,7 +22,7 @@ const LEAD: u64 = TURNOVER / 64;
 /// A store that has grown by this part may have better victims than it says.
 const GROWTH_PART: usize = 32;
 
-/// Kept up only under `maxmemory`.
+/// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.
 #[derive(Debug)]
 pub(super) struct Ranking {
     /// The sum of [`Store::own_bytes`], each rounded up by at most twice [`credit_bytes`].
@@ -35,7 +35,8 @@ pub(super) struct Ranking {
 #[derive(Debug, Default)]
 struct Published {
     foreign_bytes: AtomicUsize,
-    /// The part of those that this member may have to take over, as of the last cron.
+    /// The part of the followed keys' bytes that this member may have to take over, as of the last
+    /// cron.
     standby_bytes: AtomicUsize,
     keys: AtomicUsize,
     cut: AtomicI64,
@@ -43,10 +44,10 @@ struct Published {
     progress: AtomicU64,
 }
 
-/// Where a store stands.
+/// A store's published eviction scores.
 #[derive(Clone, Copy, Debug)]
 struct Rank {
-    /// How many of its keys may go.
+    /// How many of its keys may be evicted.
     keys: usize,
     /// As in [`Victims`].
     cut: i64,
@@ -118,7 +119,7 @@ impl Ranking {
         }
     }
 
-    /// Of the stores with keys that may go.
+    /// The ranks of the stores that have evictable keys.
     fn ranks(&self) -> impl Iterator<Item = (ShardId, Rank)> {
         let all = (0..self.by_store.len() as u16).map(ShardId);
         all.map(|id| (id, self.rank(id)))
@@ -153,7 +154,7 @@ impl Stores {
         self.shared.ranking.own_bytes.load(Relaxed) as u64
     }
 
-    /// The same, with what a latched store has not reported yet.
+    /// As `own_bytes`, with what a latched store has not reported yet.
     #[inline]
     pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
         let store = self.latched(id);
@@ -170,7 +171,7 @@ impl Stores {
         all.map(|of| of.foreign_bytes.load(Relaxed) as u64).sum()
     }
 
-    /// How many keys of all stores may go.
+    /// How many keys of all stores may be evicted.
     pub(crate) fn evictable_keys(&self) -> u64 {
         self.shared
             .ranking
@@ -185,7 +186,8 @@ impl Stores {
         own.keys > 0 && (ranking.ranks()).all(|(of, other)| of == id || own.may_evict_before(other))
     }
 
-    /// This shard's own store if that will do. None if no key may go.
+    /// The store that should evict next, preferably this shard's own. `None` if no key is
+    /// evictable.
     pub(crate) fn store_to_evict_from(&self) -> Option<ShardId> {
         if self.may_evict_from(self.own) {
             return Some(self.own);

@@ -21,14 +21,14 @@ pub(crate) struct TrackingTable {
     reader_bytes: usize,
     /// Readers of all keys together.
     items: usize,
-    /// The same in every store.
+    /// The listeners of each prefix. Every store has the same ones.
     listeners: BTreeMap<Bytes, Listeners>,
     longest_prefix: usize,
     listener_bytes: usize,
     prefixes_of: BTreeMap<ConnectionId, Vec<Bytes>>,
 }
 
-/// Those who have cached one key. Mostly it is one, which takes no allocation.
+/// The connections that have cached one key. Mostly it is one, which takes no allocation.
 #[derive(Debug)]
 enum Readers {
     One(ConnectionId),

@@ -66,12 +66,12 @@ pub(crate) struct LazyFree {
 }
 
 impl LazyFree {
-    /// How many are not freed yet.
+    /// How many values are not freed yet.
     pub(crate) fn pending(&self) -> u64 {
         self.pending.load(SeqCst)
     }
 
-    /// How many were freed.
+    /// How many values were freed.
     pub(crate) fn freed(&self) -> u64 {
         self.freed.load(SeqCst)
     }

@@ -313,7 +313,8 @@ impl Stores {
         true
     }
 
-    /// A cut lies behind the commits of a latched store.
+    /// Hands a store's commands to the feed. The cut includes every commit of this store, since its
+    /// latch is held.
     pub(crate) fn cut_for_redis(&mut self, env: &mut Env, id: ShardId) {
         let store = self.get(id);
         let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {

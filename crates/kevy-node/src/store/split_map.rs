@@ -9,7 +9,8 @@ use std::hash::BuildHasher;
 const SEGMENT_ENTRIES: usize = 1024;
 /// How many segments one step merges or frees.
 const SEGMENTS_PER_STEP: usize = 4;
-/// It differs from the hash within a segment, whose entries would otherwise collide.
+/// The hash that selects a segment. It differs from the hash within a segment, whose entries would
+/// otherwise collide.
 const SEGMENT_HASH: FixedState = FixedState::with_seed(0x5e9);
 
 type Segment<V> = HashMap<Box<[u8]>, V, FixedState>;

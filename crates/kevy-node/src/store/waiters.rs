@@ -58,7 +58,8 @@ pub(crate) struct Waiters {
     claimers: BTreeSet<ConnectionId>,
 }
 
-/// The waiters of one key by their places, for each kind of them. What is of no use to the first of a kind is to none.
+/// The waiters of one key, by kind and in arrival order. If the first of a kind cannot be served,
+/// none of that kind can.
 #[derive(Debug, Default)]
 struct Queue {
     /// Invariant: none is empty.

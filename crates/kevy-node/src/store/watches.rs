@@ -19,15 +19,17 @@ pub(crate) struct Watches {
 
 #[derive(Debug, Default)]
 struct WatchedKey {
-    /// Whether it was there before the command at work; only kept up to date for commands that empty the key space.
+    /// Whether the key existed before the command at work; only kept up to date for commands that
+    /// empty the key space.
     existed: bool,
-    /// Those that it has not hit yet, each behind whether it was there when the watch began. Invariant: not empty.
+    /// The watchers that are not hit yet, each with whether the key existed when its watch began.
+    /// Invariant: not empty.
     watchers: BTreeSet<(bool, ConnectionId)>,
 }
 
 #[derive(Debug, Default)]
 struct Watcher {
-    /// Each with whether it was there when the watch began.
+    /// The watched keys, each with whether it existed when the watch began.
     keys: Vec<(DatabaseKey, bool)>,
     hit: bool,
 }
@@ -48,7 +50,7 @@ impl Watches {
         shrink(&mut self.by_connection);
     }
 
-    /// The connection does not watch the key yet.
+    /// Adds a watch on a key that the connection does not watch yet.
     pub(crate) fn add(&mut self, connection: ConnectionId, key: KeyRef<'_>, exists: bool) {
         let watchers = &mut self.by_key.entry(key.owned()).or_default().watchers;
         watchers.insert((exists, connection));
@@ -77,7 +79,8 @@ impl Watches {
         }
     }
 
-    /// What a stream knows beside its entries was changed: that is news only of a stream that was not there.
+    /// Notes a change of a stream's metadata. It hits only the watchers for which the stream did
+    /// not exist.
     pub(crate) fn hit_beside_entries(&mut self, key: KeyRef<'_>) {
         let Some(watched) = self.by_key.get_mut(&key) else {
             return;

@@ -58,7 +58,8 @@ impl Watermark {
         epoch <= self.settled.load(SeqCst)
     }
 
-    /// To be asked after [`Watermark::is_settled`], because an epoch that is given up becomes settled, too.
+    /// Whether the epoch was abandoned. Call it after [`Watermark::is_settled`], because an epoch
+    /// that is given up becomes settled, too.
     #[inline]
     pub(crate) fn is_given_up(&self, epoch: u64) -> bool {
         epoch <= self.given_up.load(SeqCst)
@@ -137,7 +138,7 @@ impl Watermark {
     }
 }
 
-/// The commits that some output tells of and that were not settled when it was made.
+/// The commits that some output reveals and that were not settled when it was made.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dependencies {
     /// The first and the last of their epochs; 0 if there are none.

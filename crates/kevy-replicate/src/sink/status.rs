@@ -56,8 +56,8 @@ impl Sink {
         self.primary_shards
     }
 
-    /// For how long this shard cannot show that it has everything the primary has (`replica_max_staleness_ms`); `None` if it
-    /// never could. The way of a heartbeat from the primary is not counted.
+    /// The time since this replica was last known to be up to date (`replica_max_staleness_ms`);
+    /// `None` if it never was. A heartbeat's transit time is not counted.
     pub fn staleness(&self, now: Instant) -> Option<Duration> {
         self.fresh_at.map(|at| now.saturating_since(at))
     }

@@ -43,7 +43,7 @@ pub(crate) enum ControlMessage {
     DisconnectClients,
     /// The node's role or the health of its log has changed.
     StateChanged,
-    /// The node follows a primary: nobody waits for keys to write any more.
+    /// The node has become a replica: unblock the clients that wait for keys.
     Demoted,
     /// The other members are to get the function libraries.
     LibrariesChanged,

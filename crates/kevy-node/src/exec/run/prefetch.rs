@@ -31,7 +31,8 @@ const LONGEST_KEY_BYTES: usize = 256;
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Prefetcher {
     is_worthwhile: bool,
-    /// The keys on their way, and the store of each. As pairs they would be copied unaligned, which stalls the processor.
+    /// The keys being prefetched, and the store of each. As pairs they would be copied unaligned,
+    /// which stalls the processor.
     keys: Vec<Prefetch>,
     stores: Vec<ShardId>,
     /// Where the last keys were found, and how many of those places were used.
@@ -39,7 +40,7 @@ pub(in crate::exec) struct Prefetcher {
     used: usize,
     /// How many of the next commands with several keys were prefetched with their window.
     covered_commands: usize,
-    /// A buffer, kept for its memory.
+    /// A scratch buffer, kept to reuse its allocation.
     spans: Vec<Span>,
 }
 
@@ -51,14 +52,14 @@ impl Prefetcher {
         (self.found, self.used, self.spans) = (Vec::new(), 0, Vec::new());
     }
 
-    /// Takes the first step for a key.
+    /// Starts to prefetch a key, with its segment of the table.
     #[inline]
     fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {
         self.stores.push(id);
         self.keys.push(keyspace.prefetch_segment(key));
     }
 
-    /// The same, unless another shard has latched the store. Says whether it has not.
+    /// As `begin`, but returns false if another shard has latched the store.
     #[inline]
     fn try_begin(&mut self, stores: &mut Stores, id: ShardId, database: u32, key: &[u8]) -> bool {
         if key.len() > LONGEST_KEY_BYTES {
@@ -135,7 +136,7 @@ impl Prefetcher {
 }
 
 impl Shard {
-    /// This shard's store has so many keys. The others have about as many.
+    /// Decides whether prefetching pays, assuming that every store has about `keys` keys.
     pub(crate) fn note_key_count(&mut self, keys: usize) {
         self.exec.prefetcher.is_worthwhile = keys * usize::from(self.shards()) >= FEWEST_KEYS;
     }
@@ -166,7 +167,8 @@ impl Shard {
         prefetcher.finish(&self.stores);
     }
 
-    /// The same for a command of independent keys, such as `MGET`, if it has several and all are in store `id`.
+    /// Prefetches the keys of a command of independent keys, such as `MGET`, if it has several and
+    /// all are in store `id`.
     #[inline(never)]
     pub(in crate::exec) fn prefetch_keys_in(
         &mut self,

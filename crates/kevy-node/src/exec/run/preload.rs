@@ -13,7 +13,7 @@ impl Shard {
         self.stores.release();
     }
 
-    /// The same for a request that loads a library of functions.
+    /// On shard 0, before its first turn: loads a function library. Nothing is logged.
     ///
     /// # Errors
     /// The library cannot be loaded.

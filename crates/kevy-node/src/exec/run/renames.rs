@@ -68,7 +68,7 @@ struct Piece {
 #[derive(Debug)]
 struct Rename {
     command: &'static Command,
-    /// Of the old and of the new key.
+    /// The databases of the old and the new key.
     databases: (u32, u32),
     request: RequestBuffer,
     staging: Option<Staging>,
@@ -86,7 +86,7 @@ fn keys_of<'a>(command: &Command, args: Args<'a>) -> (&'a [u8], &'a [u8]) {
     (args.at(1), args.at(if is_move(command) { 1 } else { 2 }))
 }
 
-/// `source` has the old key's database selected.
+/// Whether the value must be staged. `source` has the old key's database selected.
 fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &[u8])) -> bool {
     if is_move(command) {
         source.move_needs_staging(from)
@@ -96,7 +96,8 @@ fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &
 }
 
 impl Renames {
-    /// Writes are refused. This node may become a replica, whose log is then not what the stagings have left.
+    /// Drops all stagings once writes are refused, because this node may become a replica with
+    /// another log.
     pub(in crate::exec) fn cancel(&mut self) {
         let renames = self.waiting.iter_mut().flat_map(|of| &mut of.renames);
         renames.for_each(|rename| rename.staging = None);
@@ -180,7 +181,7 @@ impl Shard {
         true
     }
 
-    /// Adds those of one command.
+    /// Adds the large renames of one command to `renames`.
     fn find_large_renames(
         &mut self,
         database: u32,
@@ -231,7 +232,7 @@ impl Shard {
         })
     }
 
-    /// Under a pause the streams to replicas must stand still.
+    /// Whether pieces may be logged now. Under a pause the streams to replicas must stand still.
     pub(in crate::exec) fn may_stage(&self) -> bool {
         self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
     }
@@ -327,7 +328,8 @@ impl Shard {
         for rename in &mut waiter.renames {
             let (from, to) = rename.keys();
             let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
-            // Both at once: a `RENAME` of another client must find in the log all that the staging has emitted.
+            // Latch both stores at once: a `RENAME` of another client must find in the log all that
+            // the staging has emitted.
             if !self.latch_for_staging(source, destination) {
                 is_ready = false;
                 break;

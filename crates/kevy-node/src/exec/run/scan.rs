@@ -80,7 +80,7 @@ impl Shard {
             id = ShardId(next.partition);
             request = RequestBuffer::from_slices([call.args.at(0), cursor]);
             call.args.skip(2).iter().for_each(|arg| request.push(arg));
-            // Of several counts the last is heeded.
+            // The last `COUNT` wins, so appending one overrides the client's.
             request.push(b"COUNT");
             request.push((count - found).to_string().as_bytes());
         }

@@ -33,7 +33,7 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) scanned_store: Option<ShardId>,
     /// It has come over a port that acts as a node of its own.
     pub(in crate::exec) is_node_local: bool,
-    /// What `TIME` has told it. As in Redis, time stands still within a unit.
+    /// The time that `TIME` returns in this unit. As in Redis, time stands still within a unit.
     pub(in crate::exec) unix_micros: Option<i64>,
     /// It is a part of a batch, which its sender has admitted under this view of scopes.
     pub(in crate::exec) is_admitted: bool,

@@ -79,7 +79,7 @@ impl Shard {
             self.exec.asker = Asker::default();
             self.exec.unit.forget_client();
             self.exec.upstream.is_at_work = true;
-            // What was alive for the primary must be alive here.
+            // Expiry is off meanwhile: a key that existed on the primary must exist here too.
             self.set_expiry_modes(ExpiryMode::Ignore);
             self.apply_share();
             self.set_expiry_modes(ExpiryMode::Hide);
@@ -349,7 +349,7 @@ impl Shard {
     }
 
     fn run_of_primary(&mut self, found: Found, args: Args<'_>) -> Result<(), String> {
-        // Without its producer an `XADD` may be too short.
+        // Check the arity again: an `XADD` may be too short once its producer option is removed.
         let (Handler::Engine(command), Ok(_)) = (found.handler, self.commands.find(args)) else {
             return Err("wrong number of arguments".into());
         };

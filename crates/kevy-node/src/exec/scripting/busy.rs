@@ -12,7 +12,7 @@ use crate::shard::Shard;
 use std::fmt;
 use std::time::Duration;
 
-/// What lets a shard see to its clients in the middle of a script, if its host can.
+/// The host's callback that serves clients during a slow script.
 #[derive(Default)]
 pub(crate) struct Attendant(Option<Box<Attend>>);
 
@@ -29,7 +29,7 @@ impl fmt::Debug for Attendant {
 }
 
 impl Active<'_, '_> {
-    /// The script is slow: says so and sees to other clients. Returns whether one of them wants it ended.
+    /// Reports the script as slow and serves other clients. Returns whether the script must stop.
     pub(super) fn be_busy(&mut self, elapsed: Duration) -> bool {
         let shard = &mut *self.shard;
         shard.exec.is_busy = true;
@@ -52,12 +52,12 @@ impl Active<'_, '_> {
 }
 
 impl Shard {
-    /// Sets what sees to clients while a script is slow.
+    /// Sets the callback that serves clients during a slow script.
     pub(crate) fn set_attendant(&mut self, attend: impl FnMut(&mut Self) + 'static) {
         self.exec.attendant = Attendant(Some(Box::new(attend)));
     }
 
-    /// Sees to clients in the middle of a script, and leaves everything else as it was.
+    /// Serves clients in the middle of a script, and leaves everything else as it was.
     pub(crate) fn attend(&mut self) {
         let Some(mut attend) = self.exec.attendant.0.take() else {
             return;

@@ -143,7 +143,7 @@ impl Shard {
         Ok(found)
     }
 
-    /// Runs a command of the node, for a session that is nobody's.
+    /// Runs a command of the node, in an anonymous session.
     fn call_node(
         &mut self,
         run: crate::exec::commands::Run,
@@ -171,8 +171,8 @@ impl Shard {
     }
 }
 
-/// What a script is told that is refused a command because of its scope. If it has written before, the client must not take it for a
-/// command that did nothing and can be sent again.
+/// The error for a script's command that its scope refuses. If it has written before, the client
+/// must not take it for a command that did nothing and can be sent again.
 pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
     if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
         return error;

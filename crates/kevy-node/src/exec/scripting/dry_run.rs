@@ -86,7 +86,7 @@ impl Shard {
         args: Args<'_>,
         guess: i64,
     ) -> Vec<ForeseenCall> {
-        // It is the plan of the request that is being prepared.
+        // Save the plan of the request that is being prepared, since the dry run overwrites it.
         let plan = std::mem::take(&mut self.exec.plan);
         let mut host = DryRun {
             shard: self,

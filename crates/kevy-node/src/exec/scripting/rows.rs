@@ -158,7 +158,7 @@ impl Shard {
     /// Carries out a command of this file; its reply is appended to `out`.
     ///
     /// # Errors
-    /// What is to be replied instead; nobody has counted it.
+    /// The error reply, which the caller must count in the statistics.
     pub(super) fn run_script_command(
         &mut self,
         command: &'static Command,
@@ -185,7 +185,8 @@ impl Shard {
             Kind::Function => self.call_function(command, args, version, out),
             _ => {
                 let mut logged = Vec::new();
-                // A client can change one library on two members within a millisecond.
+                // The timestamp is in microseconds, since a client can change one library on two
+                // members within a millisecond.
                 let at = (self.env.has_scopes()).then(|| self.unix_micros().unsigned_abs());
                 let may_repeat = self.exec.unit.is_node_local || at.is_some();
                 let changed = self.scripts.change_libraries(

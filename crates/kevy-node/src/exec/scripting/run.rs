@@ -26,7 +26,7 @@ pub(super) struct Run<'a> {
     pub(super) is_out_of_memory: bool,
     /// It has carried out a command that writes.
     pub(super) has_written: bool,
-    /// The request, for who asks what is running.
+    /// The request, for reporting a slow script.
     pub(super) request: Args<'a>,
 }
 
@@ -81,7 +81,7 @@ impl Shard {
         self.scripts.set_running(true);
         let mut host = Active { shard: self, run };
         let ending = vm.execute(code, split_arguments(args), patience, &mut host, &mut reply);
-        // Only the end of the process ends a script that has written.
+        // Only a shutdown kills a script that has written. Its partial writes must not be logged.
         if host.run.has_written && ending.was_killed {
             self.abandon_unit();
         }
@@ -109,7 +109,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Whether the first line of a script lets it run now; whether it must not write.
+    /// Checks that the script's flags allow it to run now. Returns whether it is read-only.
     fn check_code(&mut self, code: &Code, command: &Command) -> Result<bool, ErrorReply> {
         let is_read_only = command.flags.contains(Flags::READONLY);
         let Some(flags) = code.flags() else {

@@ -165,7 +165,7 @@ impl Replication {
         })
     }
 
-    /// The last work is applied, or why it cannot be.
+    /// Reports to the link whether the last work was applied.
     pub(crate) fn end_redis_work(&mut self, env: &Env, result: Result<(), String>) {
         match (self.psync_mut(), result) {
             (Some(psync), Ok(())) => psync.applied(),

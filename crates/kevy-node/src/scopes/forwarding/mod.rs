@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Numbers of these connections have this bit and none above it.
 const FORWARDING: u64 = 1 << 60;
-/// How many are being made at once, to one member and to all. The host has few places for that, which peers need too.
+/// How many connections are being made at once, to one member and to all. The host has few places
+/// for that, which peers need too.
 const CONNECTS_PER_MEMBER: usize = 2;
 const CONNECTS: usize = 6;
 

@@ -8,7 +8,7 @@ use crate::shard::host::{Event, Host, Received};
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Lets the shard see to its clients while a script is slow.
+/// Lets the shard serve its clients while a script is slow.
 pub(super) fn attend<H: Host + 'static>(
     shard: &mut Shard,
     host: &Rc<RefCell<H>>,
@@ -17,7 +17,7 @@ pub(super) fn attend<H: Host + 'static>(
     let (host, pending) = (Rc::clone(host), Rc::clone(pending));
     let mut buffer = Vec::new();
     shard.set_attendant(move |shard| {
-        // Most shards never come here.
+        // The buffer is allocated only now, since most shards never meet a slow script.
         buffer.resize(READ_BUFFER_BYTES, 0);
         // The session at work is out of the table: its output keeps its place until it is back.
         let announced: Vec<Slot> =
@@ -58,7 +58,7 @@ pub(super) fn attend<H: Host + 'static>(
     });
 }
 
-/// Handles an event in the middle of a script; what has to wait until it is over comes back.
+/// Handles an event during a slow script. Returns the event if it must wait for the script's end.
 fn attend_to<H: Host>(
     shard: &mut Shard,
     host: &RefCell<H>,
@@ -108,7 +108,7 @@ fn read_while_busy<H: Host>(
                 }
             }
             Received::Nothing => return true,
-            // Who is gone is forgotten when the shard is at rest.
+            // A closed connection is cleaned up after the script.
             Received::Closed => return false,
         }
     }

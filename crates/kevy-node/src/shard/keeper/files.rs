@@ -48,7 +48,7 @@ pub(super) fn sweep(listing: &Listing) -> Vec<Step> {
     let stale = listing.names.iter().filter(is_stale);
     let mut steps: Vec<_> = stale.map(|name| remove(name)).collect();
     if listing.names.iter().any(|name| name == UNFINISHED_FILE) {
-        // Writing it syncs the directory, so the marker outlives what it marks.
+        // Writing the marker syncs the directory, so the marker outlives what it marks.
         steps.extend([create(UNFINISHED_FILE), remove(UNFINISHED_FILE)]);
     }
     steps
@@ -100,7 +100,7 @@ impl Shard {
         steps
     }
 
-    /// False if it has to be tried again.
+    /// Starts the job's dump. Returns false if it has to be tried again.
     pub(super) fn begin_dump(&mut self, job: &mut Job) -> Result<bool, String> {
         let now = self.env.now().monotonic;
         let status = &self.durability.saving().status;
@@ -131,7 +131,7 @@ impl Shard {
             if file.unwritten.is_empty() {
                 file.unwritten = bytes;
             } else {
-                // One size, however much gathers.
+                // Reserve a fixed size, so that the buffer is not reallocated as it fills.
                 let room_bytes = (2 * UNWRITTEN_BYTES).saturating_sub(file.unwritten.len());
                 file.unwritten.reserve_exact(room_bytes);
                 file.unwritten.append(&mut bytes);

@@ -29,7 +29,7 @@ pub(super) struct Keeper {
     followers: Vec<(Caller, RoleWish)>,
     /// An operation on a file that the host has not taken yet.
     operation: Option<DiskOperation>,
-    /// One has not ended.
+    /// A disk operation is under way.
     is_disk_busy: bool,
     /// No save point counts before this, after a failure.
     retry_at: Instant,

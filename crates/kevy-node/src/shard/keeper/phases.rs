@@ -29,7 +29,7 @@ impl Shard {
         }
     }
 
-    /// A shard has answered that.
+    /// Counts a shard's answer to the current phase.
     pub(in crate::shard) fn note_phase_done(&mut self, answer: &Answer) {
         if let Some(job) = &mut self.lifecycle.keeper.job {
             job.has_failed_answer |= matches!(answer, Answer::Count(1..));

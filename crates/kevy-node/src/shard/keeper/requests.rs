@@ -36,7 +36,7 @@ impl Shard {
             None if keeper.waiting.contains(&(request, None)) => return,
             Some(_) | None => keeper.waiting.push_back((request, caller)),
         }
-        // The last save makes one that nobody waits for needless.
+        // The save before a shutdown supersedes a background save that no client waits for.
         if matches!(request, KeepRequest::Shutdown { .. }) {
             let is_needless = |job: &mut Job| job.callers.is_empty() && job.dump.is_some();
             keeper

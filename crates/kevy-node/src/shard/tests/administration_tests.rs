@@ -37,7 +37,7 @@ fn the_slow_log_has_each_request_once_wherever_it_ran() {
         }
         process.ask(client, "MSET a 1 b 2 c 3");
         process.ask(client, "CONFIG SET slowlog-log-slower-than -1");
-        // The reset, the name, a SET for each shard, MSET; whether the last CONFIG SET counts is not said.
+        // The entries are the reset, the name, a SET for each shard, and MSET.
         let length = process.ask(client, "SLOWLOG LEN");
         let expected = i64::from(shards) + 3;
         assert_eq!(length, format!(":{expected}\r\n"), "{shards} shards");
@@ -154,7 +154,7 @@ fn slow_log_and_latency_refuse_in_the_words_of_redis() {
 }
 
 #[test]
-fn keys_are_looked_at_where_they_are() {
+fn key_introspection_reaches_the_owning_shard() {
     let mut process = Process::new(3, 34);
     let client = process.connect(1, 0, Door::Main);
     assert_eq!(process.ask(client, "DEBUG POPULATE 50 pre 20"), "+OK\r\n");

@@ -128,7 +128,7 @@ fn waits(k: &str, d: &str) -> [(String, String, String); 10] {
 }
 
 #[test]
-fn what_is_pushed_is_popped_by_who_waits() {
+fn a_blocked_client_pops_the_pushed_element() {
     everywhere(41, |process, waiter, pusher, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
@@ -147,7 +147,7 @@ fn what_is_pushed_is_popped_by_who_waits() {
 }
 
 #[test]
-fn who_finds_something_does_not_wait() {
+fn a_blocking_command_returns_at_once_if_data_is_present() {
     everywhere(42, |process, client, _, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
@@ -172,7 +172,7 @@ fn who_finds_something_does_not_wait() {
 }
 
 #[test]
-fn nobody_waits_within_multi() {
+fn blocking_commands_do_not_block_within_multi() {
     everywhere(43, |process, client, _, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
@@ -215,7 +215,7 @@ fn waiting_ends_in_time_and_the_pipeline_goes_on() {
         );
         process.advance(50);
         assert_eq!(process.heard(client), ":0\r\n$1\r\nx\r\n");
-        // What comes later is nobody's.
+        // An element that is pushed after the timeout stays in the list.
         process.ask(other, &format!("RPUSH {k} a"));
         assert_eq!(process.ask(client, &format!("LLEN {k}")), ":1\r\n");
         assert_eq!(process.heard(client), "");
@@ -224,7 +224,7 @@ fn waiting_ends_in_time_and_the_pipeline_goes_on() {
 }
 
 #[test]
-fn the_first_to_come_is_the_first_to_be_served() {
+fn blocked_clients_are_served_in_arrival_order() {
     for seed in 0..60 {
         let shards = 1 + (seed % 4) as u16;
         let mut process = Process::new(shards, seed);
@@ -263,7 +263,7 @@ fn the_first_to_come_is_the_first_to_be_served() {
 }
 
 #[test]
-fn exec_is_over_before_anybody_is_served() {
+fn blocked_clients_are_served_only_after_exec_ends() {
     everywhere(46, |process, waiter, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let b = key_on("b", (owner + 1) % shards, shards);
@@ -289,7 +289,7 @@ fn exec_is_over_before_anybody_is_served() {
 }
 
 #[test]
-fn keys_that_come_by_other_ways_wake() {
+fn keys_created_without_a_push_wake_blocked_clients() {
     everywhere(47, |process, waiter, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let b = key_on("b", (owner + 1) % shards, shards);
@@ -340,7 +340,7 @@ fn moves_wake_those_that_wait_for_their_destination() {
 }
 
 #[test]
-fn a_move_to_something_else_fails_and_the_next_is_served() {
+fn a_blocked_move_to_a_wrong_type_fails_and_the_next_client_is_served() {
     everywhere(49, |process, first, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
@@ -403,7 +403,7 @@ fn every_reader_of_a_stream_gets_an_entry_and_only_one_consumer_does() {
 }
 
 #[test]
-fn a_client_that_is_gone_takes_nothing_with_it() {
+fn a_disconnected_blocked_client_pops_nothing() {
     everywhere(51, |process, client, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
@@ -487,7 +487,7 @@ fn unblock_ends_a_wait_as_asked() {
 }
 
 #[test]
-fn a_shutdown_does_not_wait_for_who_waits() {
+fn a_shutdown_does_not_wait_for_blocked_clients() {
     let mut process = Process::new(2, 53);
     let client = process.connect(0, 0, Door::Main);
     let k = key_on("k", 1, 2);

@@ -94,7 +94,7 @@ fn weights_are_seen_at_one_moment() {
 }
 
 #[test]
-fn without_memory_it_is_refused_as_a_command_of_its_own() {
+fn sort_is_refused_when_out_of_memory() {
     let mut process = Process::new(3, 11);
     let client = process.connect(0, 0, Door::Main);
     process.ask(client, "RPUSH list 1 2\r\nCONFIG SET maxmemory 1");

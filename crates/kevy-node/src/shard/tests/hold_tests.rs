@@ -1,4 +1,4 @@
-//! Whoever has the reply of a push finds those served whom it woke, wherever they wait.
+//! A push replies only after the clients that it unblocks were served, on any shard.
 
 use super::*;
 use crate::session::Session;
@@ -64,7 +64,7 @@ fn pushes(k: &str, elsewhere: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn nobody_is_blocked_any_more_when_the_reply_is_there() {
+fn blocked_clients_are_served_before_the_push_replies() {
     everywhere(|process, pusher, first, _, owner| {
         let shards = process.shards.len() as u16;
         let k = key_on("k", owner, shards);
@@ -87,7 +87,7 @@ fn nobody_is_blocked_any_more_when_the_reply_is_there() {
 }
 
 #[test]
-fn a_circle_of_moves_is_over_when_the_reply_is_there() {
+fn a_cycle_of_blocked_moves_completes_before_the_push_replies() {
     everywhere(|process, pusher, first, second, owner| {
         let shards = process.shards.len() as u16;
         let tag = key_on("", owner, shards);
@@ -119,7 +119,7 @@ fn replies_keep_their_order_and_later_requests_see_the_move() {
 }
 
 #[test]
-fn a_reply_is_not_lost_with_those_who_are_waited_for() {
+fn a_push_replies_even_if_its_blocked_clients_disconnect() {
     everywhere(|process, pusher, first, second, owner| {
         let shards = process.shards.len() as u16;
         let k = key_on("k", owner, shards);

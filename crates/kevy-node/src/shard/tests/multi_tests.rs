@@ -9,7 +9,7 @@ impl Process {
         }
     }
 
-    /// A few messages, at random.
+    /// Delivers a few messages, chosen at random.
     fn stir(&mut self) {
         for _ in 0..self.rng.below(6) {
             self.step();
@@ -22,7 +22,7 @@ impl Process {
 }
 
 #[test]
-fn texts_are_those_of_redis() {
+fn transaction_replies_match_redis() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 21);
         let client = process.connect(0, 0, Door::Main);
@@ -242,7 +242,7 @@ fn one_of_two_optimistic_writers_wins() {
 
 /// Each watches what the other one writes: whoever comes second must notice the first.
 #[test]
-fn writes_that_cross_do_not_both_get_through() {
+fn clients_that_watch_each_others_writes_do_not_both_commit() {
     for seed in 0..200 {
         let mut process = Process::new(3, seed);
         let [a, b] = [key_on("a", 1, 3), key_on("b", 2, 3)];
@@ -283,7 +283,7 @@ fn every_kind_of_change_hits_a_watch_and_nothing_else_does() {
         (format!("MULTI\r\nSET {a} 1\r\nSET {b} 1\r\nEXEC"), true),
         (format!("DEL {b}"), true),
         (format!("DEL {b}"), false),
-        // What groups of a stream know is no content of it.
+        // Consumer groups do not count as a stream's content.
         (format!("XGROUP CREATE {b} g $ MKSTREAM"), true),
         (format!("XADD {b} 1-1 f v"), true),
         (format!("XADD {a} 1-1 f v\r\nXGROUP CREATE {a} g 0"), false),
@@ -390,7 +390,7 @@ fn what_is_queued_counts_towards_the_query_buffer_limit() {
 }
 
 #[test]
-fn a_client_that_vanishes_anywhere_leaves_nothing() {
+fn a_disconnect_at_any_point_of_a_transaction_leaves_no_state() {
     for seed in 0..200 {
         let mut process = Process::new(3, seed);
         let [a, b, c] = [key_on("a", 0, 3), key_on("b", 1, 3), key_on("c", 2, 3)];
@@ -419,7 +419,7 @@ fn a_client_that_vanishes_anywhere_leaves_nothing() {
 }
 
 #[test]
-fn subcommands_named_like_what_rules_a_transaction_are_queued() {
+fn subcommands_named_like_transaction_commands_are_queued() {
     let mut process = Process::new(2, 77);
     let client = process.connect(0, 0, Door::Main);
     let queued = process.ask(client, "MULTI\r\nSLOWLOG RESET\r\nLATENCY RESET\r\nEXEC");
@@ -428,7 +428,7 @@ fn subcommands_named_like_what_rules_a_transaction_are_queued() {
 }
 
 #[test]
-fn how_a_value_is_stored_is_no_change_to_who_watches_it() {
+fn a_change_of_encoding_does_not_trigger_a_watch() {
     for shards in [1, 3] {
         let mut process = Process::new(shards, 5);
         let client = process.connect(0, 0, Door::Main);

@@ -147,7 +147,7 @@ fn each(test: impl Fn(u16, AppendFsync)) {
 }
 
 #[test]
-fn what_is_read_back_is_what_was_there() {
+fn a_reload_restores_the_same_data() {
     each(|shards, fsync| {
         let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 1);
         let client = durable.process.connect(0, 0, Door::Main);
@@ -184,7 +184,7 @@ fn what_is_read_back_is_what_was_there() {
 }
 
 #[test]
-fn what_cannot_be_read_changes_nothing() {
+fn a_failed_reload_changes_nothing() {
     let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 1);
     let client = durable.process.connect(0, 0, Door::Main);
     durable.ask(client, FILL);
@@ -212,7 +212,7 @@ fn what_cannot_be_read_changes_nothing() {
 }
 
 #[test]
-fn a_reload_is_refused_where_it_cannot_be() {
+fn a_reload_is_refused_where_it_is_unsupported() {
     let mut process = Process::new(2, 1);
     let client = process.connect(0, 0, Door::Main);
     let refused = process.ask(client, "DEBUG RELOAD");

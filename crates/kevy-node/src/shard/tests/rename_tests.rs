@@ -133,7 +133,7 @@ fn others_change_the_value_while_it_is_staged() {
 }
 
 #[test]
-fn what_interrupts_a_staging_leaves_no_key_behind() {
+fn an_interrupted_staging_leaves_no_key_behind() {
     for (interruption, reply, types) in [
         ("BGSAVE", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
         ("DEBUG LOADAOF", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),

@@ -5,7 +5,7 @@ use super::*;
 use crate::log::memory_disk::MemoryDisk;
 use crate::settings::{AppendFsync, ReplicationRole};
 
-/// What somebody waited for who had gone was kept until it came, if it ever did.
+/// A wait must end with its client, since the replicas may never acknowledge.
 #[test]
 fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
     for shards in [1, 3] {
@@ -28,7 +28,7 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
 
 /// A write may still be in its lane when shard 0 is asked how far the stream is.
 #[test]
-fn who_waits_for_replicas_waits_for_what_it_wrote_before() {
+fn wait_covers_the_earlier_writes_of_its_client() {
     let mut settings = Settings::default();
     settings.replication.role = ReplicationRole::Primary;
     let disk = MemoryDisk::default();

@@ -34,7 +34,7 @@ fn fill(process: &mut Process, client: Client, count: u16) -> BTreeSet<String> {
 }
 
 #[test]
-fn one_call_meets_a_small_keyspace() {
+fn one_scan_call_covers_a_small_keyspace() {
     for shards in 1..5 {
         let mut process = Process::new(shards, 5);
         for home in 0..shards {
@@ -53,7 +53,7 @@ fn one_call_meets_a_small_keyspace() {
 }
 
 #[test]
-fn calls_give_about_as_many_as_they_are_told_and_miss_none() {
+fn scan_returns_about_count_keys_per_call_and_misses_none() {
     let mut process = Process::new(3, 6);
     let client = process.connect(1, 0, Door::Main);
     let keys = fill(&mut process, client, 40);
@@ -73,7 +73,7 @@ fn calls_give_about_as_many_as_they_are_told_and_miss_none() {
 }
 
 #[test]
-fn a_refusal_and_a_reply_that_nobody_wants_are_as_ever() {
+fn scan_reports_errors_and_obeys_client_reply() {
     let mut process = Process::new(3, 7);
     let client = process.connect(2, 0, Door::Main);
     fill(&mut process, client, 1);

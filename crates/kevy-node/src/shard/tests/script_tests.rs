@@ -32,7 +32,7 @@ fn a_script_runs_where_all_of_its_keys_are() {
 }
 
 #[test]
-fn the_entries_of_a_script_over_shards_meet_and_go_back() {
+fn a_script_over_several_shards_leaves_keys_with_their_owners() {
     for seed in 0..8 {
         let mut process = Process::new(4, seed);
         let client = process.connect(1, 0, Door::Main);
@@ -52,7 +52,7 @@ fn the_entries_of_a_script_over_shards_meet_and_go_back() {
 }
 
 #[test]
-fn a_script_that_declares_nothing_may_have_everything() {
+fn a_script_without_declared_keys_may_use_any_key() {
     for seed in 0..8 {
         let mut process = Process::new(4, seed);
         let client = process.connect(2, 0, Door::Main);
