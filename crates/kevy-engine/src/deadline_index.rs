@@ -12,7 +12,7 @@ pub(crate) const RECORD_BYTES: usize = 12;
 /// Later deadlines, which lie beyond the year 4000, are recorded as this one and never become due here.
 const LATEST_MS: i64 = (1 << (u64::BITS - Fingerprint::HIGH_BITS)) - 1;
 
-/// That an entry has a deadline.
+/// An entry's deadline and fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(Rust, packed(2))]
 pub(crate) struct Record {

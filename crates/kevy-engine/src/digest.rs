@@ -265,7 +265,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn combining_forgets_order_and_undoes_itself() {
+    fn combining_digests_is_commutative_and_its_own_inverse() {
         let (a, b) = (string(b"a"), string(b"b"));
         let (mut one, mut other) = (a, b);
         one ^= b;
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_tell_where_parts_end() {
+    fn digest_depends_on_the_boundaries_between_parts() {
         let of = |parts: [&[u8]; 2]| {
             parts
                 .into_iter()

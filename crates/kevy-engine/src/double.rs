@@ -36,7 +36,7 @@ pub fn parse_leniently(text: &[u8]) -> Option<f64> {
     Some(if negative { -number } else { number })
 }
 
-/// Without the spaces of C before it.
+/// Skips leading whitespace, as C's `isspace` defines it.
 fn trim_start(text: &[u8]) -> &[u8] {
     let is_space = |byte: &u8| matches!(byte, b' ' | b'\t'..=b'\r');
     let start = text.iter().position(|byte| !is_space(byte));
@@ -57,7 +57,7 @@ fn is_hexadecimal(text: &[u8]) -> bool {
 }
 
 fn decimal(text: &[u8]) -> Option<f64> {
-    // A second sign is none of C's.
+    // `strtod` rejects a second sign, which Rust's parser would take for the first.
     if matches!(text.first(), Some(b'+' | b'-')) {
         return None;
     }
@@ -82,7 +82,8 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
         match char::from(byte).to_digit(16) {
             Some(digit) => {
                 digits += 1;
-                // The lowest bit remembers what was lost: enough to round well.
+                // Dropped digits set the lowest bit (a sticky bit), which is enough for correct
+                // rounding.
                 if mantissa >> 58 == 0 {
                     mantissa = mantissa << 4 | u64::from(digit);
                     exponent -= if after_point { 4 } else { 0 };
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_of_ranges_may_be_written_carelessly() {
+    fn range_bounds_are_parsed_leniently() {
         for (text, number) in [
             (&b""[..], 0.0),
             (b" 5", 5.0),

@@ -121,7 +121,7 @@ impl Effects {
         self.label(first, key, event);
     }
 
-    /// The same for the effects from number `first` on.
+    /// As `labelled`, for the effects from number `first` on.
     #[inline]
     pub(crate) fn label(&mut self, first: usize, key: &[u8], event: &str) {
         if self.wants_labels {
@@ -208,7 +208,8 @@ impl Effects {
         core::mem::take(&mut self.changes)
     }
 
-    /// The command at work stores one of several results that it could rightly have, or the nearest that kevy can hold.
+    /// Notes that the command's result may differ from Redis's: several are valid, or kevy can only
+    /// approximate it.
     pub(crate) fn note_ambiguity(&mut self) {
         self.is_ambiguous = true;
     }
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn some_are_kept_and_not_noticed() {
+    fn unnoticed_effects_are_kept_but_notify_nobody() {
         let mut effects = Effects::on();
         effects.emit(&[b"SET", b"k", b"v"]);
         effects.emit_unnoticed(&[b"SETBIT", b"k", b"1", b"1"]);
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_when_nobody_wants_it() {
+    fn effects_are_not_kept_when_switched_off() {
         let mut effects = Effects::off();
         effects.emit(&[b"SET", b"k", b"v"]);
         assert!(effects.is_empty());

@@ -119,9 +119,9 @@ impl fmt::Display for EventClasses {
 /// Something that happened to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What, as Redis calls it.
+    /// The event's name in Redis.
     pub name: &'static str,
-    /// To which key.
+    /// The key that it concerns.
     pub key: Vec<u8>,
 }
 

@@ -80,7 +80,7 @@ pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
     }
 }
 
-/// One without elements.
+/// An empty `HyperLogLog`.
 pub fn empty() -> Vec<u8> {
     let mut bytes = head(Encoding::Sparse);
     sparse::push_zeros(&mut bytes, REGISTERS);
@@ -94,8 +94,8 @@ fn head(encoding: Encoding) -> Vec<u8> {
     bytes
 }
 
-/// Raises a register, if it holds less; says whether it did. A sparse one that grows beyond `sparse_max_bytes`, or that
-/// cannot hold the count, becomes dense.
+/// Raises a register, if it holds less; says whether it did. A sparse `HyperLogLog` that grows
+/// beyond `sparse_max_bytes`, or that cannot hold the count, becomes dense.
 ///
 /// # Errors
 /// If the registers are corrupted; some bytes may have changed.
@@ -117,14 +117,14 @@ pub fn raise(
     }
 }
 
-/// Raises a register of a dense one where it stands; says whether it held less.
+/// Raises a register of a dense `HyperLogLog` in place; says whether it held less.
 pub fn raise_dense(bytes: &mut [u8], observation: Observation) -> bool {
     bytes
         .get_mut(HEAD_BYTES..)
         .is_some_and(|registers| dense::raise(registers, observation))
 }
 
-/// Makes a sparse one dense.
+/// Makes a sparse `HyperLogLog` dense.
 ///
 /// # Errors
 /// If the registers are corrupted; nothing changed then.
@@ -138,7 +138,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<(), Corrupted> {
     Ok(())
 }
 
-/// Makes one dense, with these registers in place of its own.
+/// Makes a `HyperLogLog` dense, with these registers in place of its own.
 pub(crate) fn set_dense(bytes: &mut Vec<u8>, registers: &[u8]) {
     bytes.resize(HEAD_BYTES + dense::BYTES, 0);
     bytes[ENCODING_AT] = Encoding::Dense as u8;
@@ -188,7 +188,8 @@ pub fn count(bytes: &[u8]) -> Result<i64, Corrupted> {
 
 /// Estimates how many different elements `registers` have seen.
 pub fn count_registers(registers: &[u8]) -> i64 {
-    // Neighbours often hold the same, and increments of one counter would wait for each other.
+    // Use eight histograms: neighbouring registers are often equal, and increments of one counter
+    // would wait for each other.
     let mut histograms = [[0; estimate::VALUES]; 8];
     let (groups, rest) = registers.as_chunks::<8>();
     let mut add = |counts: &[u8]| {
@@ -203,8 +204,8 @@ pub fn count_registers(registers: &[u8]) -> i64 {
     }))
 }
 
-/// The registers of a sparse one as runs, in the notation of `PFDEBUG DECODE`: value (0 for zeros), length, and whether it
-/// is written in two bytes.
+/// The registers of a sparse `HyperLogLog` as runs, in the notation of `PFDEBUG DECODE`: value (0
+/// for zeros), length, and whether it is written in two bytes.
 pub fn sparse_runs(bytes: &[u8]) -> impl Iterator<Item = (u8, usize, bool)> {
     let runs = sparse::Runs(bytes.get(HEAD_BYTES..).unwrap_or_default());
     runs.map(|run| (run.count, run.length, run.bytes > 1))
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sparse_becomes_dense_when_it_must() {
+    fn sparse_encoding_becomes_dense_at_its_limits() {
         let mut bytes = empty();
         let tall = Observation {
             index: 7,
@@ -304,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn estimates_are_near() {
+    fn estimates_are_close_to_the_true_count() {
         let mut bytes = empty();
         for number in 0..200_000_u32 {
             raise(&mut bytes, Observation::of(&number.to_le_bytes()), 3_000).unwrap();

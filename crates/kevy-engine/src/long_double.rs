@@ -483,7 +483,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_a_panic(text in "[-+]?(0x)?[0-9a-fA-F]{0,30}\\.?[0-9a-f]{0,40}([ep][-+]?[0-9]{0,6})?") {
+        fn no_text_causes_a_panic(text in "[-+]?(0x)?[0-9a-fA-F]{0,30}\\.?[0-9a-f]{0,40}([ep][-+]?[0-9]{0,6})?") {
             if let Some(number) = LongDouble::parse(text.as_bytes()) {
                 let _ = number.checked_add(number).and_then(LongDouble::to_decimal);
             }

@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stays() {
+    fn a_scan_returns_every_entry_that_is_present_throughout() {
         let mut table = Table::new(2);
         (0..20_000).for_each(|number| add(&mut table, number));
         let mut seen = BTreeSet::new();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn varints_round_trip() {
         for number in [0, 1, 127, 128, 16_383, 16_384, usize::MAX >> 1, usize::MAX] {
             let mut bytes = Vec::new();
             push_varint(&mut bytes, number);

@@ -69,7 +69,7 @@ impl Awaited {
     }
 }
 
-/// What waiters have in common for which the same values are of use.
+/// A class of waiters that the same values can serve.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterKind(Need);
 
@@ -129,7 +129,7 @@ pub(crate) fn timeout(text: &[u8], now: Now) -> Result<Option<Duration>, ErrorRe
     if exact_ms <= -1.0 {
         return Err(ErrorReply::text("ERR timeout is negative"));
     }
-    // From 0 on conversion rounds down.
+    // The cast rounds a non-negative number down.
     let floor_ms = exact_ms as u64;
     let timeout_ms = floor_ms.saturating_add(u64::from((floor_ms as f64) < exact_ms));
     if timeout_ms > (i64::MAX - now.unix.0.max(0)).unsigned_abs() {

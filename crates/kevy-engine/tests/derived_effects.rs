@@ -57,7 +57,8 @@ impl Primary {
     }
 }
 
-/// Also of what has expired by now, and of the deadlines themselves.
+/// The state of all keys, including that of what has expired by now, and of the deadlines
+/// themselves.
 fn state(keyspace: &mut Keyspace) -> BTreeSet<String> {
     let mut state = BTreeSet::new();
     for database in 0..2 {

@@ -124,7 +124,7 @@ const DIFFERENT: &[&str] = &[
 ];
 
 #[test]
-fn the_way_to_contents_does_not_matter() {
+fn equal_contents_have_equal_digests_however_they_were_built() {
     for (one, other) in SAME {
         let digest = digest_after(1, one);
         assert_ne!(digest, format!("+{}", "0".repeat(40)));
@@ -133,7 +133,7 @@ fn the_way_to_contents_does_not_matter() {
 }
 
 #[test]
-fn contents_matter() {
+fn different_contents_have_different_digests() {
     let digests: Vec<String> = DIFFERENT.iter().map(|way| digest_after(1, way)).collect();
     for (at, digest) in digests.iter().enumerate() {
         for (other, earlier) in digests[..at].iter().enumerate() {

@@ -20,7 +20,7 @@ enum Step {
 }
 
 fn field() -> impl Strategy<Value = u16> {
-    // Few fields for many meetings, many for many segments.
+    // A few fields make operations collide, and many fields make many segments.
     prop_oneof![3 => 0..12_u16, 1 => 0..3_000_u16]
 }
 
@@ -178,7 +178,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn a_hash_is_a_map(most_packed in prop_oneof![Just(4_usize), Just(10_000)], steps in prop::collection::vec(step(), 1..60)) {
+    fn a_hash_behaves_like_a_map(most_packed in prop_oneof![Just(4_usize), Just(10_000)], steps in prop::collection::vec(step(), 1..60)) {
         let mut world = World::new(most_packed);
         for step in steps {
             world.take(step);
@@ -190,7 +190,7 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stays(before in 0..2_000_u16, count in 1..50_usize, added in 0..60_u16, removed in 0..60_u16) {
+    fn a_scan_returns_every_field_that_is_present_throughout(before in 0..2_000_u16, count in 1..50_usize, added in 0..60_u16, removed in 0..60_u16) {
         let mut world = World::new(4);
         let stays = |number: u16| number.is_multiple_of(3);
         (0..before).for_each(|n| world.set(name(n), Vec::new(), None));

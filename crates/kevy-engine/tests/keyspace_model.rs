@@ -30,7 +30,7 @@ enum Step {
 }
 
 fn key() -> impl Strategy<Value = u32> {
-    // Few keys for many meetings, many keys for many segments.
+    // A few keys make operations collide, and many keys make many segments.
     prop_oneof![0..20_u32, 0..KEYS]
 }
 
@@ -283,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stays(
+    fn a_scan_returns_every_key_that_is_present_throughout(
         count in 1..400_usize,
         partitions in 1..4_u16,
         changes in prop::collection::vec((any::<bool>(), keys()), 1..40),

@@ -83,7 +83,7 @@ fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &
 }
 
 #[test]
-fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
+fn a_snapshot_plus_later_effects_gives_the_current_state() {
     for seed in 0..300 {
         let (mut rng, databases) = (Rng::from_seed(seed), [1, 3][seed as usize % 2]);
         let mut keyspace = Keyspace::new(seed);
@@ -139,7 +139,7 @@ fn a_snapshot_is_of_one_moment_and_the_effects_since_lead_to_the_next() {
 }
 
 #[test]
-fn a_snapshot_ends_with_the_keys_it_was_of() {
+fn a_snapshot_is_abandoned_when_all_keys_are_removed() {
     let mut keyspace = Keyspace::new(1);
     for _ in 0..100 {
         run_args(
@@ -218,7 +218,7 @@ fn exported(keyspace: &Keyspace) -> Vec<u8> {
 }
 
 #[test]
-fn dumps_are_of_their_moments_beside_each_other_a_snapshot_and_flushes() {
+fn concurrent_dumps_keep_their_points_in_time_despite_snapshots_and_flushes() {
     for seed in 0..60 {
         let (mut rng, mut keyspace) = (Rng::from_seed(seed), Keyspace::new(seed));
         keyspace.set_database_count(3);

@@ -178,7 +178,7 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
                 run_into(keyspace, effects, &line);
             }
         };
-        // One that is given up leaves nothing behind.
+        // An abandoned snapshot leaves nothing behind.
         keyspace.begin_snapshot();
         keyspace.advance_snapshot(5, &mut Effects::on());
         (0..20).for_each(|_| disturb(&mut keyspace, &mut Effects::off()));

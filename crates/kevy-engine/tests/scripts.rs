@@ -59,7 +59,7 @@ fn every_command_has_a_script_that_shows_its_replies() {
 }
 
 #[test]
-fn a_script_without_the_other_shape_is_noticed() {
+fn a_script_that_omits_the_resp3_reply_is_detected() {
     let fault = |text| fault_of_script("get", text);
     assert_eq!(fault("> SET k v\nOK\n"), Some("no request of it"));
     assert_eq!(

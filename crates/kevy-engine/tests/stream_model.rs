@@ -299,7 +299,7 @@ fn texts(effects: &Effects) -> Vec<String> {
 
 proptest! {
     #[test]
-    fn entries_are_a_map(
+    fn stream_entries_behave_like_a_map(
         steps in prop::collection::vec(step(), 1..150),
         stream_node_max_entries in prop_oneof![Just(0), 1..6_usize],
         stream_node_max_bytes in prop_oneof![Just(0), 30..400_usize],
@@ -313,7 +313,7 @@ proptest! {
     }
 
     #[test]
-    fn effects_and_rebuilds_tell_everything(commands in prop::collection::vec(command(), 1..120)) {
+    fn replaying_effects_or_a_rebuild_reproduces_the_stream(commands in prop::collection::vec(command(), 1..120)) {
         let mut engine = Engine::new();
         for command in commands {
             engine.run(&RequestBuffer::from_slices(command.split(' ').map(str::as_bytes)));
@@ -329,7 +329,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_gives_back_what_it_took() {
+fn a_removed_stream_frees_all_its_memory() {
     let limits = EncodingLimits::default();
     let mut stream = Stream::default();
     let empty = stream.heap_bytes();

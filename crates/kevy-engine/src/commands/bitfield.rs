@@ -67,7 +67,7 @@ fn bitfield(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let becomes_raw = !is_raw(&access);
     let mut changed = length < end;
     let mut string = access.string_mut(end.saturating_sub(length))?;
-    // Even if every write fails by overflow, as in Redis.
+    // The string grows even if every write fails by overflow, as in Redis.
     string.extend_to(end);
     ctx.reply.array(steps.len());
     for step in steps {

@@ -132,7 +132,7 @@ fn setbit(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         ctx.effects.emit(&effect);
         ctx.keyspace.note_event(EventClasses::STRING, "setbit", key);
     } else {
-        // What only changes how the string is held is no event.
+        // A change of only the encoding notifies no watcher.
         ctx.effects.emit_unnoticed(&effect);
     }
     Ok(())
@@ -187,7 +187,7 @@ fn bitpos(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let end = args.get(4).map_or(Ok(-1), number::integer)?;
     let value = ctx.keyspace.string(args.at(1), ctx.now, ctx.effects)?;
     let Some(bytes) = value else {
-        // Zeros go on for ever where there is no key.
+        // A missing key counts as an endless string of zeros.
         ctx.reply.integer(if bit { -1 } else { 0 });
         return Ok(());
     };

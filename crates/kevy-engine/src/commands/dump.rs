@@ -80,7 +80,7 @@ fn restore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         let text = match value {
             Decoded::String(text) => {
                 if exists {
-                    // To Redis it is another key.
+                    // Redis treats a replaced key as a new one.
                     access.note_event(EventClasses::NEW, "new");
                 }
                 access.set_string(&text, deadline.map_or(Expiry::Never, Expiry::At));
@@ -108,7 +108,7 @@ fn remove(cx: &mut Context<'_>, key: &[u8]) {
     }
 }
 
-/// Emits what sets the key: a string, if it is one, in the open; anything else by its payload.
+/// Emits the effect that sets the key: a string by its text, any other type by its payload.
 fn emit_effects(
     cx: &mut Context<'_>,
     (key, payload): (&[u8], &[u8]),

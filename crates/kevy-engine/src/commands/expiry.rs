@@ -1,4 +1,4 @@
-//! When keys go: the `EXPIRE` and `TTL` commands and `PERSIST`.
+//! Key expiry: the `EXPIRE` and `TTL` commands and `PERSIST`.
 //!
 //! Whatever a client says, an expiry is stored and logged as an absolute Unix time in milliseconds.
 
@@ -238,9 +238,9 @@ impl Condition {
         access.exists() && self.permits(current, deadline)
     }
 
-    /// Whether what goes at `current`, if ever, may get `deadline`.
+    /// Whether a key or field with the deadline `current` may get `deadline`.
     pub(super) fn permits(self, current: Option<UnixMillis>, deadline: UnixMillis) -> bool {
-        // What has no expiry goes later than anything else.
+        // No expiry compares as later than any deadline.
         let order = current.map_or(Ordering::Less, |current| deadline.cmp(&current));
         self.has_expiry.is_none_or(|has| has == current.is_some())
             && self.order.is_none_or(|wanted| wanted == order)

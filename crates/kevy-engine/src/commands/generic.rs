@@ -320,7 +320,7 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             copied.with_database(database),
             is_derived.then_some((source, request)),
         );
-        // To the eviction the copy is a new key.
+        // For eviction, the copy counts as a new key.
         let mut copy = cx.keyspace.lookup_for_write(to, cx.now, cx.effects);
         copy.set_access(0, None);
         copy.note_event(EventClasses::GENERIC, "copy_to");

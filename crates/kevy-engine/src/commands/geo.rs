@@ -164,8 +164,7 @@ fn geopos(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// A distance with four digits after the point, a string in RESP3 too.
-/// `radius unit`
+/// Reads `radius unit`. Returns the circle and the metres per unit.
 fn circle(args: Args<'_>, at: usize) -> Result<(Shape, f64), ErrorReply> {
     let radius = length(args.at(at), "ERR need numeric radius")?;
     if radius < 0.0 {

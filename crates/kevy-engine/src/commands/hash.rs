@@ -20,16 +20,16 @@ use kevy_proto::resp::ErrorReply;
 /// nobody waits for it.
 const LAZY_REMOVALS: usize = 64;
 
-/// A change of one field or of those named.
+/// The flags of commands that change named fields.
 const WRITE: Flags = Flags::WRITE.with(Flags::FAST);
-/// A change that may add fields.
+/// The flags of commands that may add fields.
 const GROW: Flags = WRITE.with(Flags::DENYOOM);
-/// A look at one field or at those named.
+/// The flags of commands that read named fields.
 const READ: Flags = Flags::READONLY.with(Flags::FAST);
-/// A look at the whole.
+/// The flags of commands that read the whole hash.
 const READ_ALL: Flags = Flags::READONLY;
 
-/// What is O(1) for each of the fields given.
+/// The complexity text of commands that take constant time for each field.
 const PER_PAIR: &str = "O(N) for N fields named";
 const OF_HASH: &str = "O(N) for a hash of N fields";
 

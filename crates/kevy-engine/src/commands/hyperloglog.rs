@@ -108,7 +108,7 @@ fn pfadd(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Adds to a dense one where it stands.
+/// Adds to a dense `HyperLogLog` in place.
 fn add_dense(
     access: KeyAccess<'_>,
     observations: impl Iterator<Item = Observation>,
@@ -125,7 +125,7 @@ fn add_dense(
     Ok(changed)
 }
 
-/// Adds to a sparse one, or to a new one; it may become dense.
+/// Adds to a sparse or new `HyperLogLog`, which may become dense.
 fn add_sparse(
     mut access: KeyAccess<'_>,
     observations: impl Iterator<Item = Observation>,
@@ -141,7 +141,7 @@ fn add_sparse(
     if changed {
         hyperloglog::forget_count(&mut bytes);
     }
-    // As in Redis it is raw afterwards, changed or not.
+    // As in Redis, the string's encoding is raw afterwards, even if nothing changed.
     if changed || !is_raw(&access) {
         store(&mut access, &bytes);
     }
@@ -174,7 +174,7 @@ fn count_one(cx: &mut Context<'_>, key: &[u8]) -> Result<i64, ErrorReply> {
     }
     let count = hyperloglog::count(bytes).map_err(corrupted)?;
     let mut cached = bytes.to_vec();
-    // A replica's values are its primary's.
+    // A replica does not cache the count, since its bytes must equal the primary's.
     if cx.keyspace.expiry_mode() != ExpiryMode::Hide && !cx.keyspace.is_foreign(key) {
         hyperloglog::cache_count(&mut cached, count);
         let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
@@ -264,7 +264,7 @@ fn emit_value(cx: &mut Context<'_>, key: &[u8]) {
     }
 }
 
-/// Counts as many elements as Redis's estimates are exact enough for, in both encodings.
+/// `PFSELFTEST`: checks the error of the estimate in both encodings.
 fn pfselftest(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     const ELEMENTS: u32 = 20_000;
     /// The standard error of 16384 registers is 0.81 %; this is five times as much.
@@ -334,7 +334,8 @@ fn reply_registers(cx: &mut Context<'_>, bytes: &[u8]) -> Result<(), ErrorReply>
     Ok(())
 }
 
-/// The runs of a sparse one in Redis's words: `z:` zeros, `Z:` many zeros, `v:value,` values.
+/// The runs of a sparse `HyperLogLog` in Redis's words: `z:` zeros, `Z:` many zeros, `v:value,`
+/// values.
 fn decoded(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (count, length, long) in hyperloglog::sparse_runs(bytes) {

@@ -141,7 +141,7 @@ fn usage(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The address is none: values move.
+/// `DEBUG OBJECT`. It shows no real address, because values move.
 fn debug_object(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let fields_now_ms = cx.keyspace.fields_now_ms(cx.now);
     let (now, limits) = (cx.now, cx.keyspace.encoding_limits());
@@ -203,7 +203,7 @@ fn listpack(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The digests of all keys, combined. Keys whose time has come are none, removed or not.
+/// The digests of all keys, combined. Expired keys are left out, even if they are not removed yet.
 fn digest(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if args.len() != 2 {
         return Err(ErrorReply::quoting(

@@ -151,7 +151,8 @@ fn scan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Replies the names of those entries of `found` whose time has not come; returns the names of the others.
+/// Replies with the names of the unexpired entries of `found`. Returns the names of the expired
+/// ones.
 fn reply_names(
     reply: &mut Encoder<'_>,
     keyspace: &Keyspace,

@@ -22,15 +22,15 @@ fn check_length(length: usize, more: usize, longest: usize) -> Result<(), ErrorR
     fits.then_some(()).ok_or(ErrorReply::StringTooLong)
 }
 
-/// Whether a change in place changes nothing but, perhaps, bytes: any other string becomes raw by it.
+/// Whether the string already has the raw encoding, which any change in place gives it.
 pub(super) fn is_raw(access: &KeyAccess<'_>) -> bool {
     access
         .entry()
         .is_some_and(|entry| entry.encoding() == Encoding::Raw)
 }
 
-/// Whether a key that is to go at `deadline` goes at once. Never when the log is applied: there, later effects may still
-/// change the key.
+/// Whether `deadline` has passed, so that the key is removed at once. Never when the log is
+/// applied: there, later effects may still change the key.
 fn is_past(deadline: UnixMillis, now: Now, mode: ExpiryMode) -> bool {
     deadline <= now.unix && mode != ExpiryMode::Ignore
 }

@@ -14,9 +14,9 @@ use kevy_proto::slot::SlotMap;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
     One(ShardId),
-    /// Those of its keys.
+    /// The shards of the command's keys.
     Several,
-    /// Its arguments do not tell.
+    /// Any shard, because the arguments do not name all keys.
     #[default]
     Any,
 }
@@ -26,7 +26,7 @@ pub enum Reach {
 pub struct Plan {
     reach: Reach,
     pub(super) keys: Vec<(usize, ShardId)>,
-    /// Buffers, kept for their memory.
+    /// Scratch buffers, kept to reuse their allocations.
     positions: Vec<usize>,
     pub(super) spans: Vec<Span>,
     pub(super) reply: BytesMut,
@@ -112,8 +112,8 @@ pub fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
     command.kind() == Kind::Sort && sort_follows_patterns(args)
 }
 
-/// Whether every key has what belongs to it. If not (`MSET key value key`) the command must see all of its arguments: it
-/// refuses them, which a part of it might not.
+/// Whether every key has its value. If not (`MSET key value key`) the command must see all of its
+/// arguments: it refuses them, which a part of it might not.
 #[inline]
 pub fn is_whole(keys: Keys, args: Args<'_>) -> bool {
     match keys {

@@ -82,7 +82,7 @@ pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
     }
 }
 
-/// The union of many dense ones, which are not unpacked one by one.
+/// The union of many dense `HyperLogLog` values, which are not unpacked one by one.
 ///
 /// Registers can be compared where they stand, as long as each lies within a byte. Of the four in three bytes, the outer two do. The
 /// inner two do once the bytes are shifted by four bits.
@@ -112,7 +112,7 @@ impl DenseUnion {
         }
     }
 
-    /// Adds a dense one, with its head.
+    /// Adds a dense `HyperLogLog`, with its head.
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         const OUTER: [u8; BLOCK] = repeat([MAX, 0, MAX << 2]);
         const INNER: [u8; BLOCK] = repeat([0, MAX << 2, MAX]);

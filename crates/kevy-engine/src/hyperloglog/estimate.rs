@@ -71,11 +71,11 @@ fn tau(mut x: f64) -> f64 {
 fn square_root(x: f64) -> f64 {
     /// Two to the power of 126: the root of a number scaled by it has 63 bits, ten more than are kept.
     const SCALE: f64 = 85_070_591_730_234_615_865_843_651_857_942_052_864.0;
-    /// The root of that.
+    /// The square root of `SCALE`.
     const ROOT_SCALE: f64 = 9_223_372_036_854_775_808.0;
     let scaled = (x * SCALE) as u128;
     let root = scaled.isqrt();
-    // A last bit for what is left over rounds it the right way.
+    // A sticky bit for the remainder makes the conversion round correctly.
     let sticky = root | u128::from(root * root < scaled);
     sticky as f64 / ROOT_SCALE
 }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn extremes_have_a_result() {
+    fn extreme_register_values_give_an_estimate() {
         let mut histogram = [0; VALUES];
         histogram[0] = REGISTERS;
         assert_eq!(estimate(&histogram), 0);

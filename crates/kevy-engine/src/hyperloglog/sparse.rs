@@ -91,7 +91,7 @@ fn value_run(count: u8, length: usize) -> u8 {
 /// What became of a register to be raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
-    /// It held enough.
+    /// The register already held at least the count.
     No,
     /// It holds the new count now.
     Yes,

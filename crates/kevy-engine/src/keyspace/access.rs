@@ -16,7 +16,8 @@ use kevy_proto::time::{Now, UnixMillis};
 
 pub(super) const CLOCK_BITS: u32 = 26;
 pub(super) const CLOCK_MASK: u32 = (1 << CLOCK_BITS) - 1;
-/// Under LRU. Whole seconds say little in a cache that turns over in two.
+/// The resolution of the LRU clock. Whole seconds are too coarse for a cache that turns over in two
+/// seconds.
 pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
@@ -72,9 +73,10 @@ pub(super) struct Tracker {
     decay_minutes: u32,
     /// Invariant: set only under [`AccessTracking::Lfu`].
     pub(super) tiny: Option<Box<TinyLfu>>,
-    /// Without a choice the keyspace only carries keys from one file to another, and tracks what the file has.
+    /// A policy was chosen. Otherwise the keyspace only carries keys from one file to another, and
+    /// tracks what the file has.
     is_chosen: bool,
-    /// Files get the clocks.
+    /// Snapshots and dumps store the access clocks.
     is_saved: bool,
     /// Set under an LRM policy, where only changes count as accesses: the database and the hash of each key that the running
     /// command has opened for writing.
@@ -134,7 +136,8 @@ impl Tracker {
         lfu::pack(count.saturating_add(is_counted.into()), now)
     }
 
-    /// The clock of a key that was used so. What is not tracked here counts as a new key's.
+    /// The clock for a key loaded with `access`. If that kind is not tracked here, the key counts
+    /// as new.
     pub(super) fn restored(&self, access: Access, now: UnixMillis) -> u32 {
         let (idle_seconds, count) = match access {
             Access::Idle(seconds) => (seconds.min(MOST_IDLE_SECONDS), FIRST_COUNT),
@@ -234,7 +237,7 @@ impl Access {
         frequency.map_or(Self::Idle(idle_seconds), Self::Frequency)
     }
 
-    /// Whether a key that is loaded without it gets the same.
+    /// Whether this equals a new key's access data, so that files can omit it.
     fn is_that_of_new_key(self) -> bool {
         matches!(self, Self::Idle(0) | Self::Frequency(FIRST_COUNT))
     }
@@ -341,7 +344,7 @@ impl Keyspace {
         }
     }
 
-    /// None if files do not keep the clocks.
+    /// A reader of the access clocks; `None` if files do not keep the clocks.
     pub fn access_reader(&self, now: UnixMillis) -> Option<AccessReader> {
         self.tracker.is_saved.then(|| self.tracker.reader(now))
     }

@@ -51,7 +51,7 @@ pub(super) struct Parts<'a> {
     pub(super) encoding: Encoding,
     /// Unix milliseconds.
     pub(super) deadline: Option<i64>,
-    /// 26 bits.
+    /// The access clock: 26 bits.
     pub(super) clock: u32,
 }
 
@@ -214,7 +214,7 @@ impl Blob {
         }
     }
 
-    /// The same, to be changed.
+    /// As `as_long`, but mutable.
     #[inline]
     pub(super) fn as_long_mut(&mut self) -> Option<&mut LongString> {
         match self.0.get_mut() {
@@ -223,7 +223,7 @@ impl Blob {
         }
     }
 
-    /// When the key goes, in Unix milliseconds.
+    /// When the key expires, in Unix milliseconds.
     #[inline]
     pub(super) fn deadline(&self) -> Option<i64> {
         if !self.has_deadline() {
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_comes_out_for_every_key_length() {
+    fn parts_round_trip_for_every_key_length() {
         for key_len in [0, 1, 30, 31, 32, 127, 128, 16_383, 16_384, 3_000_000] {
             for deadline in [None, Some(i64::MAX), Some(-1)] {
                 let key = vec![b'k'; key_len];
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_come_and_go() {
+    fn a_deadline_can_be_set_and_removed() {
         for large_bytes in [5, 6] {
             let mut blob = Blob::new(parts(b"key", b"value", None), large_bytes);
             for deadline in [None, Some(1), Some(2), None] {

@@ -25,7 +25,8 @@ impl Keyspace {
         self.begin_snapshot_with(Extras::default());
     }
 
-    /// The same for a file, which also keeps the times of consumers, and how the keys were [used](super::Access::parse) if eviction depends on that.
+    /// Begins a snapshot for a file, which also keeps the times of consumers, and how the keys were
+    /// [used](super::Access::parse) if eviction depends on that.
     pub fn begin_file_snapshot(&mut self, now: UnixMillis) {
         self.begin_snapshot_with(Extras {
             access: self.access_reader(now),
@@ -145,7 +146,8 @@ impl Keyspace {
         self.count_shares();
     }
 
-    /// The same, for a caller that sees to the stagings and the shares.
+    /// Removes the selected database's keys. The caller must update the stagings and the usage by
+    /// prefix.
     pub(super) fn discard_table(&mut self) {
         let mut database = self.take_database();
         self.note_flush_for_dumps(self.database, &mut database);

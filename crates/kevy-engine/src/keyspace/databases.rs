@@ -63,7 +63,7 @@ pub(super) struct Database {
 pub(super) struct Others {
     /// Invariant: each has keys or a snapshot.
     by_number: BTreeMap<u32, Box<Database>>,
-    /// Sums over them.
+    /// Totals over these databases.
     keys: usize,
     expiring: usize,
     used_bytes: usize,
@@ -120,7 +120,7 @@ impl Others {
         self.by_number.iter().map(|(number, of)| (*number, &**of))
     }
 
-    /// For changes that leave the sums as they are.
+    /// The databases, for changes that leave the sums as they are.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.by_number.values_mut().map(|of| &mut **of)
     }
@@ -184,7 +184,7 @@ impl Keyspace {
         self.others.count = count;
     }
 
-    /// A log or a primary may name any.
+    /// How many databases commands may name. A replay may name any.
     pub(crate) fn database_count(&self) -> u32 {
         match self.expiry_mode {
             ExpiryMode::Remove | ExpiryMode::Hide => self.others.count,
@@ -208,7 +208,7 @@ impl Keyspace {
         numbers.find(|number| *number > database)
     }
 
-    /// What they hold, in order.
+    /// The size of each database that has keys, in order.
     pub fn database_sizes(&self, now: Now) -> Vec<DatabaseSize> {
         let sizes = self
             .tables()
@@ -252,7 +252,7 @@ impl Keyspace {
         keys
     }
 
-    /// Of each database with keys, in order.
+    /// The table and deadlines of each database that has keys, in order.
     pub(super) fn tables(&self) -> impl Iterator<Item = (u32, &SegmentedTable<Entry>, &Deadlines)> {
         let aside = |range: core::ops::Range<u32>| {
             let databases = self.others.by_number.range(range);

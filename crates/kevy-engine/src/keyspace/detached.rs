@@ -37,7 +37,7 @@ impl Detached {
         &self.entry
     }
 
-    /// When it goes, if ever.
+    /// When the key expires, if ever.
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.entry.deadline()
     }

@@ -90,7 +90,7 @@ enum Table {
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     count: u64,
-    /// Those that only dumps still need.
+    /// The flushed databases that only dumps still need.
     kept: Vec<Database>,
 }
 

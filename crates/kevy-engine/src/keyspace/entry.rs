@@ -232,7 +232,7 @@ impl Entry {
         Ok(())
     }
 
-    /// When the key goes, if ever.
+    /// When the key expires, if ever.
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.deadline_ms().map(UnixMillis)
     }
@@ -317,7 +317,7 @@ impl Entry {
         }
     }
 
-    /// When the first part of the value goes by itself, if one will: a hash's earliest field deadline.
+    /// When the first part of the value expires: a hash's earliest field deadline.
     #[inline]
     pub(super) fn part_deadline_ms(&self) -> Option<i64> {
         match self {

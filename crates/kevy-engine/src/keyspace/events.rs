@@ -73,7 +73,7 @@ impl Keyspace {
         self.events.take()
     }
 
-    /// The same, each with its database.
+    /// Takes the events noted, each with its database.
     pub fn take_events_with_databases(&mut self) -> Vec<(u32, Event)> {
         self.events.take_with_databases()
     }

@@ -1,4 +1,4 @@
-//! Which keys go when memory is short: Redis's eight policies
+//! Which keys are evicted when memory is short: Redis's eight policies
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>).
 
 use super::{AccessTracking, Entry, Keyspace, Victims};
@@ -12,7 +12,7 @@ pub(super) const DEFAULT_SAMPLES: u32 = 5;
 /// Eviction frees this part of a limit more than it must, and at most so many bytes, so that it works in batches.
 const HEADROOM: (u64, u64) = (1024, 64 * 1024);
 
-/// Which keys may go, and which of them goes first.
+/// Which keys may be evicted, and in which order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EvictionPolicy {
     /// None: writes that need memory are refused.
@@ -30,7 +30,7 @@ pub enum EvictionPolicy {
     VolatileLfu,
     /// Of the keys with an expiry, any.
     VolatileRandom,
-    /// Of the keys with an expiry, the one that goes next anyway.
+    /// Of the keys with an expiry, the one that expires next.
     VolatileTtl,
 }
 
@@ -48,7 +48,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Whether only keys with an expiry may go.
+    /// Whether only keys with an expiry may be evicted.
     pub fn wants_expiry(self) -> bool {
         match self {
             Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl => {
@@ -74,7 +74,8 @@ impl EvictionPolicy {
 }
 
 impl Keyspace {
-    /// Removes the key that `policy` would miss least, with its `DEL` effect. Says whether there was one to remove.
+    /// Removes the key that `policy` ranks lowest, with its `DEL` effect. Says whether there was
+    /// one to remove.
     pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
         let victims = self.choose_victims(policy, now);
         victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
@@ -469,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_can_go_unless_none_may() {
+    fn all_keys_can_be_evicted_except_under_noeviction() {
         assert_eq!(
             evict(
                 &mut filled(EvictionPolicy::AllKeysRandom),

@@ -15,7 +15,7 @@ pub enum Expiry {
     Never,
     /// What was, stays (`SET .. KEEPTTL`, `APPEND`).
     Keep,
-    /// The key goes at this moment.
+    /// The key expires at this moment.
     At(UnixMillis),
 }
 
@@ -37,7 +37,8 @@ pub enum ExpiryMode {
 pub(super) struct Deadlines {
     /// Invariant: together with `parked`, it has one record for each entry that has a deadline.
     order: DeadlineIndex,
-    /// Those of foreign keys that have passed: they would block the others.
+    /// Expired deadlines of foreign keys. They stay here so that they do not block the front of
+    /// `order`.
     parked: DeadlineIndex,
     len: usize,
     /// The sum of all deadlines, for their average.
@@ -152,7 +153,7 @@ impl Keyspace {
         has_more
     }
 
-    /// Those of keys and those of their parts, with their databases.
+    /// The deadlines of keys and of hash fields, with their databases.
     fn all_deadlines(&self) -> impl Iterator<Item = (u32, &Deadlines)> {
         let others = self.others.iter();
         let others = others.map(|(number, of)| (number, [&of.deadlines, &of.part_deadlines]));
@@ -175,7 +176,7 @@ impl Keyspace {
         self.deadlines.due(now).is_some() || self.part_deadlines.due(now).is_some()
     }
 
-    /// When the next key, or field of a hash, goes, if one will go by itself.
+    /// When active expiry next has a key or a hash field to remove.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         if !self.expires_actively() {
             return None;

@@ -85,7 +85,7 @@ impl Keyspace {
         effects.in_database(0, |effects| effects.emit(&[b"FLUSHALL"]));
     }
 
-    /// The same for the selected database.
+    /// As `flush`, for the selected database.
     pub(crate) fn flush_database(&mut self, effects: &mut Effects) {
         let selected = self.database;
         if self.spares_foreign() {

@@ -25,7 +25,8 @@ impl Frontier {
     pub(super) fn new(table: &SegmentedTable<Entry>) -> Self {
         Self {
             next: 0,
-            // Another seed than the keys': under theirs, these would crowd at the end of the table.
+            // Use another seed than the table's, under which the skipped keys would all have high
+            // hashes.
             skipped: SegmentedTable::new(table.hash(b"left out")),
         }
     }
@@ -65,7 +66,8 @@ impl Frontier {
         }
     }
 
-    /// The same up to the end of a segment. Each step hashes and sorts all keys of its segments, however few it passes.
+    /// As `advance`, up to the end of a segment. Each step hashes and sorts all keys of its
+    /// segments, however few it passes.
     pub(super) fn advance_segment(
         &mut self,
         table: &SegmentedTable<Entry>,

@@ -38,7 +38,7 @@ impl Garbage {
 pub(super) struct Bin {
     is_wanted: bool,
     garbage: Vec<Garbage>,
-    /// How much more it takes, unless it is empty.
+    /// How many more bytes the bin accepts, unless it is empty.
     room_bytes: usize,
 }
 

@@ -59,7 +59,7 @@ impl<'a> KeyAccess<'a> {
         self.entry().map(Entry::string).transpose()
     }
 
-    /// When the key goes, if it is there and ever goes.
+    /// The key's deadline, if it exists and has one.
     pub fn expiry(&self) -> Option<UnixMillis> {
         self.entry()?.deadline()
     }
@@ -129,7 +129,7 @@ impl<'a> KeyAccess<'a> {
         keyspace.note_event(EventClasses::NEW, "new", self.key);
     }
 
-    /// Makes the key go at `deadline`, or stay; says whether there is such a key.
+    /// Sets or removes the key's deadline. Returns whether the key exists.
     pub fn set_expiry(&mut self, deadline: Option<UnixMillis>) -> bool {
         let keyspace = &mut *self.keyspace;
         let Some(entry) = self.place.and_then(|place| keyspace.table.get_mut(place)) else {

@@ -13,7 +13,7 @@ const TICK_MS: i64 = 60_000 / TICKS_PER_MINUTE as i64;
 const MINUTE_SHIFT: u32 = 9;
 const MINUTE_MASK: u32 = CLOCK_MASK >> MINUTE_SHIFT;
 const HAS_HIGH_COUNT: u32 = 1 << 8;
-/// Keys that were idle for longer differ in their counters or minutes.
+/// Idle ticks are capped here, since longer idle times show in the counter or the minutes.
 const MOST_IDLE_TICKS: u32 = 2 * TICKS_PER_MINUTE;
 
 /// The clock of a key that is used now.

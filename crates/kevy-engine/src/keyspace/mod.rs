@@ -94,7 +94,8 @@ use snapshot::Snapshot;
 
 /// The longest string that a command may make unless it is set otherwise, in bytes: Redis's default `proto-max-bulk-len`.
 pub const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
-/// The same for effects, unless the limit for commands is higher. They may have been made under any limit.
+/// The longest string that a replayed effect may make, unless the limit for commands is higher.
+/// Effects may have been made under any limit.
 const LONGEST_REPLAYED_BYTES: usize = 4 << 30;
 
 /// Counters of a keyspace since its start.
@@ -308,7 +309,8 @@ impl Keyspace {
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
-    /// When a key goes: `None` if there is no such key, `Some(None)` if it stays. Notes no access.
+    /// A key's deadline: `None` if there is no such key, `Some(None)` if it has none. Notes no
+    /// access.
     pub fn expiry_of(
         &mut self,
         key: &[u8],
@@ -318,7 +320,7 @@ impl Keyspace {
         self.peek(key, now, effects).map(Entry::deadline)
     }
 
-    /// Makes a key go at `deadline`, or stay; says whether there is such a key.
+    /// Sets or removes a key's deadline. Returns whether the key exists.
     pub fn set_expiry(
         &mut self,
         key: &[u8],

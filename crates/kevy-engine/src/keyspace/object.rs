@@ -184,7 +184,7 @@ impl Object {
         *self = Self::new(key.unwrap_or(self.key()), value, deadline, self.clock());
     }
 
-    /// When the key goes, in Unix milliseconds.
+    /// When the key expires, in Unix milliseconds.
     #[inline]
     pub(super) fn deadline(&self) -> Option<i64> {
         match &self.0 {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_come_and_go() {
+    fn a_deadline_can_be_set_and_removed() {
         for key in [&b""[..], b"key", &[b'k'; 19], &[b'k'; 20]] {
             let mut object = Object::new(key, Value::String(Vec::new()), None, 7);
             assert_eq!(object.clock(), 7);

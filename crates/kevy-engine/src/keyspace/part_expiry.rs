@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use kevy_proto::time::Now;
 
 impl Keyspace {
-    /// The time by which fields of hashes are judged, in Unix milliseconds: before every deadline where this keyspace sees
-    /// what has expired as if its time had not come.
+    /// The time against which deadlines of hash fields are compared, in Unix milliseconds. During a
+    /// replay it lies before every deadline.
     pub fn fields_now_ms(&self, now: Now) -> i64 {
         match self.expiry_mode {
             ExpiryMode::Remove | ExpiryMode::Hide => now.unix.0,

@@ -39,7 +39,7 @@ impl Keyspace {
         hints.iter().for_each(|key| self.prefetch_bytes(key));
     }
 
-    /// The first step.
+    /// The first step: prefetches the key's segment.
     #[expect(
         clippy::inline_always,
         reason = "a result that goes through memory is read back slowly"
@@ -52,7 +52,7 @@ impl Keyspace {
         Prefetch { hash, place }
     }
 
-    /// The second step.
+    /// The second step: prefetches the slot of the segment's index.
     #[inline]
     pub fn prefetch_slot(&self, key: &Prefetch) {
         self.table.prefetch_slot(key.hash);
@@ -89,7 +89,7 @@ impl Keyspace {
         self.table.get(hint.place)
     }
 
-    /// The last step.
+    /// The last step: prefetches the entry's bytes.
     #[inline]
     pub fn prefetch_bytes(&self, key: &Prefetch) {
         match self.table.get(key.place) {

@@ -24,7 +24,7 @@ impl Keyspace {
         self.rename_by_name = when;
     }
 
-    /// When they do.
+    /// When the effects of `RENAME` leave the value out.
     pub fn rename_by_name(&self) -> RenameByName {
         self.rename_by_name
     }

@@ -29,7 +29,7 @@ pub(super) struct Snapshot {
     frontier: Frontier,
     /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
-    /// The same for those that were removed.
+    /// Unfinished large values that were removed from the table.
     removed: Vec<(Entry, Rest)>,
     /// Effects that were not taken yet.
     effects: Effects,
@@ -194,7 +194,7 @@ impl Keyspace {
         bytes.saturating_sub(entry.memory_bytes().max(snapshot.large_value_bytes))
     }
 
-    /// To be called before an entry is changed.
+    /// Lets snapshots and dumps save an entry. Must be called before the entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
         self.attribute_to_entry(place);
@@ -209,7 +209,7 @@ impl Keyspace {
         }
     }
 
-    /// To be called before an entry is added.
+    /// Makes snapshots and dumps skip a new key. Must be called before it is added.
     #[inline]
     pub(super) fn leave_out(&mut self, hash: u64, key: &[u8]) {
         if !self.dumps.is_empty() {

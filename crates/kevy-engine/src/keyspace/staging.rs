@@ -33,7 +33,7 @@ const CHANGES_BYTES: usize = 64 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Staging(Arc<StagingKey>);
 
-/// What both keyspaces know.
+/// The state of a staging that its source and destination share.
 #[derive(Debug)]
 struct StagingKey {
     /// The database that it was reserved in.
@@ -70,9 +70,9 @@ pub(crate) struct Outgoing {
 #[derive(Debug)]
 struct Incoming {
     key: Arc<StagingKey>,
-    /// Where the log has it.
+    /// The database in which the log has the staging key.
     database: u32,
-    /// It was there before the snapshot that waits.
+    /// The staging began before the waiting snapshot was due.
     is_awaited: bool,
 }
 
@@ -98,7 +98,8 @@ impl Keyspace {
         from != to && self.has_pieces(from) && !self.renames_by_name(from, to)
     }
 
-    /// The same for moving `key` to another database. A snapshot would have to write the rest of the value at once.
+    /// Whether moving `key` to another database needs staging. A snapshot would have to write the
+    /// rest of the value at once.
     pub fn move_needs_staging(&mut self, key: &[u8]) -> bool {
         self.has_pieces(key)
             && (self.rename_by_name == RenameByName::Never || self.is_needed_by_snapshot(key))
@@ -215,7 +216,7 @@ impl Keyspace {
         for outgoing in outgoing.filter(|of| of.is_from(database, key)) {
             outgoing.keep_change(request, piece_bytes);
         }
-        // It was renamed or deleted.
+        // The staging key was renamed or deleted.
         for incoming in stagings.incoming.extract_if(.., |of| *of.key.name == *key) {
             incoming.key.cancel();
         }

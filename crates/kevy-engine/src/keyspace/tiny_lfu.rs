@@ -19,7 +19,8 @@ const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
 const AHEAD: i32 = 4 * HALF_LIFE;
 /// A half-life passes with so many ticks for each key. An eviction is one.
 const TICKS_PER_KEY: u64 = 16;
-/// A new key is used again. Where that is frequent, recency predicts better than counts, and fast ageing makes the policy LRU.
+/// The ticks for a new key's second access. Where that is frequent, recency predicts better than
+/// counts, and fast ageing makes the policy LRU.
 const TICKS_PER_REUSE: u64 = 160;
 /// Once more than this part of new keys are used again, each counts for more, up to so many times.
 const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
@@ -43,7 +44,7 @@ pub(super) struct TinyLfu {
     displaced: usize,
     /// Reuses of new keys. Each eviction forgets a part, so these are about those of the last half of a turnover.
     recent_reuses: f64,
-    /// How many evictions that is.
+    /// The number of evictions that `recent_reuses` covers.
     window: f64,
     /// The logarithm of the mean size of keys, once there are some.
     usual_size: Option<i32>,
@@ -109,7 +110,8 @@ impl TinyLfu {
         (smaller * 3 / 4).clamp(STEP_WEIGHTS.0, STEP_WEIGHTS.1)
     }
 
-    /// Before evictions among so many keys. A history of the wrong size is begun anew.
+    /// Sizes the history for `keys` keys, before evictions. A history of the wrong size is begun
+    /// anew.
     pub(super) fn fit_history(&mut self, keys: usize) {
         self.window = (keys / 2).max(1) as f64;
         if !(keys / 4..=keys / 2).contains(&self.history.len()) {
@@ -158,7 +160,7 @@ impl Keyspace {
         units.min(AHEAD as u64) as u32
     }
 
-    /// Takes that age: the sum of what they have given.
+    /// Sets the shared age: the sum of what `take_ageing` has returned in all keyspaces.
     pub fn set_age(&mut self, age: u32) {
         if let Some(tiny) = &mut self.tracker.tiny {
             tiny.age = age & !REUSED;
@@ -204,7 +206,7 @@ fn increased(weight: i32, step: i32) -> i32 {
     (step + logarithm(steps as usize) - logarithm(HALF_LIFE as usize)).min(MOST_WEIGHT)
 }
 
-/// In units of age.
+/// The approximate base-2 logarithm, in units of age.
 fn logarithm(number: usize) -> i32 {
     let scaled = (number.max(1) as u64) << HALF_LIFE_BITS;
     let whole = scaled.ilog2() - HALF_LIFE_BITS;

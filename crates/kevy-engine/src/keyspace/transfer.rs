@@ -11,7 +11,7 @@ use kevy_proto::time::UnixMillis;
 pub(super) const PIECE_FACTOR: usize = 8;
 /// A deadline that has passed for every clock. A log and a follower keep such a key, but show it to nobody.
 pub(crate) const HIDDEN: &[u8] = b"1";
-/// The same as a number.
+/// `HIDDEN` as a time.
 pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
 
 /// A value on its way into effects. Dropping this gives it up.

@@ -1,4 +1,4 @@
-//! What the keys under each prefix of the [`ForeignKeys`] come to.
+//! Counts keys and bytes for each prefix of the [`ForeignKeys`].
 //!
 //! Every change of an entry is announced. So whatever the totals gain until the next announcement belongs to that key's prefix.
 
@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// What some keys come to.
+/// The count and size of a set of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
@@ -22,11 +22,11 @@ pub struct Usage {
 
 #[derive(Debug)]
 pub(super) struct Shares {
-    /// As the prefixes, and then for the keys that match none.
+    /// One for each prefix, and a last one for the keys that match none.
     by_prefix: Vec<Usage>,
     /// The sum over the foreign ones.
     foreign: Usage,
-    /// So many bytes of the others do not count either.
+    /// Bytes of own keys that are also left out of `own_usage`.
     exempt_bytes: usize,
     /// The prefix of the key that was announced last, and the totals at that moment.
     changing: usize,

@@ -16,9 +16,9 @@ const SAMPLE_FACTOR: usize = 3;
 const TIED_PART: usize = 5;
 /// Under LRU, a size changes how long a key counts as idle by at most this part. So it decides only between keys of a similar age.
 const SIZE_PART: u32 = 5;
-/// So that weights stay within 32 bits.
+/// Caps the mean key size, so that weights stay within 32 bits.
 const MOST_MEAN_BYTES: usize = 1 << 30;
-/// More samples hardly change the choice.
+/// Caps `maxmemory-samples`, since more samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
 /// Where few keys may go, a smaller sample will do once so many entries were looked at.
 const SEARCHED_ENTRIES: usize = 16 * 1024;
@@ -36,12 +36,13 @@ pub struct Victims {
 }
 
 impl Victims {
-    /// The score of the last. The larger a score, the sooner its key goes.
+    /// The eviction score of the last victim. Keys with larger scores are evicted first.
     pub fn cut(&self) -> i64 {
         self.cut
     }
 
-    /// A score that three times as many keys reach. Victims of other keyspaces that reach it are as good as these.
+    /// The eviction score that three times as many sampled keys reach. Another keyspace whose
+    /// victims reach it may evict too; the margin allows for sampling noise.
     pub fn bar(&self) -> i64 {
         self.bar
     }
@@ -57,7 +58,8 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// The least goes first. One number compares without branches.
+    /// The sort key; the least is evicted first. It is one number, so that comparing needs no
+    /// branches.
     #[inline]
     fn order(&self) -> Reverse<i128> {
         Reverse(i128::from(self.score) << 64 | i128::from(self.weight))
@@ -70,7 +72,7 @@ struct Sample<'a> {
     reader: AccessReader,
     has_foreign_keys: bool,
     mean_bytes: u32,
-    /// How many keys may go, and how many of them are to be compared.
+    /// How many keys may be evicted, and how many of them are to be compared.
     eligible: usize,
     wanted: usize,
     candidates: Vec<Candidate>,
@@ -104,7 +106,7 @@ impl Keyspace {
         }
     }
 
-    /// None if no key may go, which takes no search.
+    /// Samples the keys and returns those to evict; `None` if no key is evictable.
     pub fn choose_victims(&mut self, policy: EvictionPolicy, now: Now) -> Option<Victims> {
         let eligible = Some(self.evictable_len(policy)).filter(|count| *count > 0)?;
         let per_victim = self.compared_per_victim(policy);
@@ -242,7 +244,8 @@ impl Sample<'_> {
                 self.weigh_by_size(near);
                 match oldest {
                     _ if oldest - youngest > oldest / 3 + 1 => count,
-                    // Where the cache turns over so fast, the time for a choice matters more than the choice.
+                    // Where the cache turns over within a second, choosing quickly matters more
+                    // than choosing well.
                     ..TICKS_PER_SECOND => near,
                     _ => near.min(2 * count),
                 }

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_come_back() {
+    fn decimal_digits_round_trip() {
         for text in [
             "0",
             "1",

@@ -19,7 +19,7 @@ pub enum Decoded<'a> {
     Collection(Value),
 }
 
-/// Takes one element; `None`: it must not be there.
+/// Receives one element. Returns `None` if the element is invalid there.
 type One<'t> = &'t mut dyn FnMut(&[u8]) -> Option<()>;
 /// Takes a field's name, its value and its deadline, 0 if it has none.
 type Fields<'t> = &'t mut dyn FnMut(&[u8], &[u8], i64) -> Option<()>;

@@ -137,7 +137,7 @@ pub(crate) fn read(bytes: &[u8], at: usize) -> Option<(Element<'_>, usize)> {
         0x80..=0xbf => read_bytes(data, 1, usize::from(form & 0x3f))?,
         0xc0..=0xdf => {
             let bits = u16::from(form & 0x1f) << 8 | u16::from(*data.first()?);
-            // The thirteen bits' sign moves to the top and comes back.
+            // Shifting up and back sign-extends the 13-bit integer.
             (Element::Integer(i64::from((bits << 3) as i16 >> 3)), 2)
         }
         0xe0..=0xef => {
@@ -279,7 +279,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_are_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..40), at in 0..50_usize) {
+        fn no_input_causes_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..40), at in 0..50_usize) {
             let _ = (read(&bytes, at), before(&bytes, at));
         }
     }

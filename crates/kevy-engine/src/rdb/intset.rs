@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_built_is_read() {
+    fn a_built_intset_reads_back() {
         for (numbers, width) in [
             (&[][..], 2),
             (&[-32_768, 5, 32_767], 2),

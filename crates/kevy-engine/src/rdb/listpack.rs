@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 const HEAD_BYTES: usize = 6;
 /// Ends a listpack.
 const END: u8 = 0xff;
-/// A number of elements that says nothing.
+/// The element count which means that the elements must be counted.
 const UNCOUNTED: u16 = u16::MAX;
 
 /// The elements of `bytes`, all of which were looked at; `None` if they are no listpack.
@@ -41,7 +41,7 @@ impl Elements<'_> {
         let mut count = 0;
         while !self.rest.is_empty() {
             let (_, next) = element::read(self.rest, 0)?;
-            // From the right it must be the same element.
+            // The trailing length must lead back to the element's start.
             let (element, rest) = self.rest.split_at_checked(next)?;
             if element::before(element, next)? != 0 {
                 return None;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_built_is_read() {
+    fn a_built_listpack_reads_back() {
         let bytes = packed(&[b"a", b"12", b""]);
         assert_eq!(bytes, b"\x0e\0\0\0\x03\0\x81a\x02\x0c\x01\x80\x01\xff");
         let elements = [
@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_are_a_panic(at in 0..40_usize, byte: u8) {
+        fn no_input_causes_a_panic(at in 0..40_usize, byte: u8) {
             let mut bytes = packed(&[b"a", b"1000", b"long enough to be a string"]);
             let at = at % bytes.len();
             bytes[at] = byte;

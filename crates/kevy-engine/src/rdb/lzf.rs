@@ -11,7 +11,7 @@ const MOST_PER_COPY: usize = 264;
 
 /// Decompresses `packed`; `None` if it is damaged or does not give exactly `length` bytes.
 pub(super) fn decompress(packed: &[u8], length: usize) -> Option<Vec<u8>> {
-    // Never allocate what is merely announced.
+    // Reject a length that the input cannot produce, before allocating it.
     if length > packed.len().saturating_mul(MOST_PER_COPY) {
         return None;
     }

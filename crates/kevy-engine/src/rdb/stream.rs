@@ -118,7 +118,7 @@ fn group(kind: Kind, reader: &mut Reader<'_>, entries: &Entries) -> Option<Group
             group.assign_to_nobody(id, pending.remove(&id)?.1);
         }
     }
-    // What is pending is pending for somebody.
+    // Every pending entry must belong to a consumer.
     pending.is_empty().then_some(group)
 }
 
@@ -141,7 +141,7 @@ fn consumer(
         return None;
     }
     let pending_len = reader.length()?;
-    // Before, who has something was seen when it got that, or later.
+    // Older formats lack the active time. For a consumer with pending entries, use its seen time.
     let active_ms = active_ms.or((pending_len > 0).then_some(seen_ms));
     if let Some(at_ms) = active_ms.filter(|at_ms| *at_ms >= 0) {
         group.note_active(number, at_ms);

@@ -34,7 +34,7 @@ fn run(keyspace: &mut Keyspace, words: &[&[u8]]) -> Vec<u8> {
         now: NOW,
         wait: None,
     };
-    // What it says is in the reply.
+    // An error shows in the reply.
     let _ = context.run(command, request.args());
     out.to_vec()
 }
@@ -156,7 +156,7 @@ fn payload_of(keyspace: &mut Keyspace) -> Vec<u8> {
 }
 
 #[test]
-fn every_type_comes_back() {
+fn every_type_round_trips() {
     for (name, commands) in examples() {
         let mut keyspace = Keyspace::new(1);
         for command in &commands {
@@ -179,7 +179,7 @@ fn every_type_comes_back() {
 }
 
 #[test]
-fn fields_whose_time_has_come_stay_behind() {
+fn expired_fields_are_left_out_of_a_payload() {
     let mut keyspace = Keyspace::new(1);
     line(&mut keyspace, "HSET k f v g w");
     line(&mut keyspace, "HPEXPIREAT k 1700000000001 FIELDS 1 f");
@@ -359,7 +359,7 @@ fn check_stream(stream: &Stream) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
     #[test]
-    fn no_bytes_are_a_panic(kind: u8, bytes in prop::collection::vec(any::<u8>(), 0..60)) {
+    fn no_input_causes_a_panic(kind: u8, bytes in prop::collection::vec(any::<u8>(), 0..60)) {
         if let Some(kind) = Kind::from_byte(kind % 26) {
             let limits = EncodingLimits::default();
             let _ = decode(kind, &mut Reader::new(&bytes), &limits);

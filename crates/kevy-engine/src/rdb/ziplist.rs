@@ -17,7 +17,7 @@ const HEAD_BYTES: usize = 10;
 const END: u8 = 0xff;
 /// Says that the length of the entry before follows in four bytes.
 const LONG_BEFORE: u8 = 0xfe;
-/// A number of entries that says nothing.
+/// The entry count which means that the entries must be counted.
 const UNCOUNTED: u16 = u16::MAX;
 
 /// The entries of `bytes`, all of which were looked at; `None` if they are no ziplist.

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn a_malformed_manifest_gives_the_matching_fault() {
         for (text, line, part) in [
             ("file a seq 1 type b\nfile b seq 2 type b", 2, "second base"),
             (
@@ -200,7 +200,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_a_panic(text in "(file|seq|type|b|i|\"|\\\\|x|é| |\n|[0-9]){0,30}") {
+        fn no_text_causes_a_panic(text in "(file|seq|type|b|i|\"|\\\\|x|é| |\n|[0-9]){0,30}") {
             if let Ok(manifest) = Manifest::parse(&text) {
                 prop_assert!(manifest.files().all(|name| !name.is_empty() && !name.contains('/')));
             }

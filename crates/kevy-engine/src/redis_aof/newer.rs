@@ -106,7 +106,7 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
             })
         })
     };
-    // What is wrong with the key or the group, the `XCLAIM` says.
+    // An error is ignored here, since the `XCLAIM` itself reports a wrong key or group.
     if let Ok(Some(Some(Some(read)))) = keyspace.edit(key, now, effects, advance) {
         let id = id.text();
         effects.emit(&[

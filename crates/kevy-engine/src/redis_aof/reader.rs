@@ -37,7 +37,7 @@ struct Transaction {
     bytes: usize,
 }
 
-/// What there is next.
+/// The result of one step of reading.
 #[derive(Clone, Copy, Debug)]
 pub enum AofStep<'a> {
     /// A request, and where in the file it begins.
@@ -204,7 +204,7 @@ impl AofReader {
         Ok(true)
     }
 
-    /// Is done with so many bytes.
+    /// Consumes so many bytes.
     fn pass(&mut self, bytes: usize) {
         self.start += bytes;
         self.offset += bytes as u64;
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_named() {
+    fn malformed_input_gives_the_matching_fault() {
         let fault = |bytes: &[u8]| read(bytes, 4).1.unwrap_err();
         assert_eq!(fault(b"SET k v\r\n"), AofFault::NotARequest(100));
         assert_eq!(fault(b"*0\r\n"), AofFault::NotARequest(100));
@@ -315,7 +315,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_do_not_matter(text in "(\\*[0-3]\r\n|\\$[0-5]\r\n|[a-z]|\r\n|#|MULTI|EXEC|\\*1\r\n\\$5\r\nMULTI\r\n|\\*1\r\n\\$4\r\nEXEC\r\n|\\*1\r\n\\$1\r\na\r\n){0,25}", piece in 1..40_usize) {
+        fn result_does_not_depend_on_how_the_input_is_split(text in "(\\*[0-3]\r\n|\\$[0-5]\r\n|[a-z]|\r\n|#|MULTI|EXEC|\\*1\r\n\\$5\r\nMULTI\r\n|\\*1\r\n\\$4\r\nEXEC\r\n|\\*1\r\n\\$1\r\na\r\n){0,25}", piece in 1..40_usize) {
             let bytes = text.as_bytes();
             prop_assert_eq!(read(bytes, piece), read(bytes, bytes.len().max(1)));
         }

@@ -30,8 +30,8 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
-    /// Draws a place of the directory's range, which may be free. A segment with a wide range is drawn more often and
-    /// refused as much more often.
+    /// Draws a place of the directory's range, which may be free. A segment with a wide range is
+    /// drawn more often and so is rejected more often by the same factor.
     fn draw(&self, rng: &mut Rng) -> Option<Place> {
         let mut pick = |bound: usize| rng.below(bound as u64) as usize;
         let alone = self.segments.len() == 1;

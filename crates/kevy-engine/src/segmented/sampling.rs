@@ -28,7 +28,7 @@ impl<E: Keyed> SegmentedTable<E> {
         let whole = (of * RUN_ENTRIES) as u64;
         let runs = ((self.len * wanted) as u64 + rng.below(whole)) / whole;
         let starts: Vec<_> = (0..runs).filter_map(|_| self.random(rng)).collect();
-        // Asked for together, the cache misses overlap.
+        // Prefetch all runs first, so that their cache misses overlap.
         for (_, run) in starts.iter().flat_map(|start| self.run_from(*start)) {
             run.iter()
                 .step_by(LINE_BYTES / size_of::<E>())
@@ -44,7 +44,7 @@ impl<E: Keyed> SegmentedTable<E> {
         }
     }
 
-    /// It goes on at the start of its segment.
+    /// A run of neighbours from `start`, which wraps around at the end of its segment.
     fn run_from(&self, start: Place) -> [(Place, &[E]); 2] {
         let (before, from) = self.segments[start.segment as usize]
             .entries()

@@ -29,7 +29,7 @@ const POSITION_BITS: u32 = 9;
 const POSITION_MASK: u16 = (1 << POSITION_BITS) - 1;
 /// A slot never used. Positions end before 510, so neither this nor `REMOVED` can be mistaken.
 const FREE: u16 = u16::MAX;
-/// A slot whose entry went while others may stand behind it.
+/// A tombstone: its entry was removed, but a search must probe past it.
 const REMOVED: u16 = u16::MAX - 1;
 
 /// Entries whose hashes share their first `depth` bits.
@@ -194,7 +194,8 @@ impl<E: Keyed> Segment<E> {
             let hash = hash_of(hasher, moved.key());
             match self.slot_of(hash, last) {
                 Some(at) => self.index[at] = tag(hash) | position as u16,
-                // One of those beyond the index came into its reach. Linking it could use up the last free slot.
+                // An unindexed entry has moved into the indexed range, so rebuild. Linking it could
+                // use up the last free slot.
                 None if position < SEGMENT_ENTRIES => self.rebuild(hasher),
                 None => {}
             }
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_removals_do_not_pile_up() {
+    fn tombstones_do_not_pile_up() {
         let mut filled = Filled::new();
         (0..200).for_each(|number| filled.toggle(number));
         (0..200).for_each(|number| filled.toggle(number));

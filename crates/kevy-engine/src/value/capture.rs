@@ -227,7 +227,8 @@ impl TableCapture {
         if position(table.hash(name)) < self.next {
             return;
         }
-        // Its seed is as secret as the table's, and differs: these names all lie at one end of that.
+        // Derive another secret seed: under the table's own, these names would all have high
+        // hashes.
         let new = || SegmentedTable::new(table.hash(&self.key));
         let left_out = self.left_out.get_or_insert_with(new);
         if let (hash, None) = left_out.place_of(name) {

@@ -128,7 +128,7 @@ impl Hash {
         }
     }
 
-    /// Makes the field called `name` go at `deadline`, or stay.
+    /// Sets or removes the deadline of the field called `name`.
     pub fn set_deadline(&mut self, name: &[u8], deadline: Option<i64>, now_ms: i64) {
         let Some(field) = self.get(name, now_ms) else {
             return;

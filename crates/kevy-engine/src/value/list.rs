@@ -232,7 +232,7 @@ impl List {
             End::Right => index + 1,
         };
         let limit = Limit::of(limits);
-        // What becomes large is one piece first: the place stays.
+        // A list that becomes large starts as one piece, so the index stays valid.
         self.grow(core::iter::once(element), limit);
         match self.pieces_mut() {
             Pieces::Small(packed) => packed.insert(index, element),
@@ -347,7 +347,7 @@ impl List {
         }
     }
 
-    /// A tiny list stops being one.
+    /// The list's pieces. A tiny list is converted first.
     #[inline]
     fn pieces_mut(&mut self) -> &mut Pieces {
         if let Form::Tiny(tiny) = self.form() {

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn overflow_does_what_it_is_told() {
+    fn overflow_wraps_saturates_or_fails_as_chosen() {
         let (i8, u8) = (
             Field {
                 signed: true,
@@ -175,7 +175,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_and_the_rest_stays(
+        fn a_written_field_reads_back_and_other_bits_are_unchanged(
             field in any_field(), mut bytes in vec(any::<u8>(), 30), value: i64
         ) {
             let before = bytes.clone();

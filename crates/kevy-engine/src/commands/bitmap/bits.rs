@@ -44,7 +44,7 @@ pub(super) fn find(bytes: &[u8], bit: bool, range: Range<usize>) -> Option<usize
         return None;
     }
     let (first, last) = (range.start, range.end - 1);
-    // Seen through this mask the bit sought is a one.
+    // XOR with this mask turns the bit sought into a one.
     let mask = if bit { 0 } else { u64::MAX };
     let head = (bytes[first / 8] ^ mask as u8) & (0xff >> (first % 8));
     let found = if head == 0 {

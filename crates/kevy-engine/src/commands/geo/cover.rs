@@ -22,7 +22,8 @@ pub(super) fn score_ranges(region: &Region) -> Vec<Range<f64>> {
     )
 }
 
-/// The same for what lies within so many degrees of longitude and of latitude from `center`.
+/// The score ranges for what lies within so many degrees of longitude and of latitude from
+/// `center`.
 pub(super) fn ranges_around(center: Point, width: f64, height: f64) -> Vec<Range<f64>> {
     let (width, height) = ((width + MARGIN).min(180.0), height + MARGIN);
     let mut squares = Vec::new();
@@ -49,7 +50,7 @@ fn tile(columns: &RangeInclusive<u32>, rows: &RangeInclusive<u32>, squares: &mut
     let coarse =
         |parts: &RangeInclusive<u32>, level: u32| parts.start() >> level..=parts.end() >> level;
     let count = |level| coarse(columns, level).count() as u64 * coarse(rows, level).count() as u64;
-    // Not from 0: above 2^53 a double cannot hold the bounds of a single cell.
+    // Start at level 1: above 2^53 a double cannot hold the bounds of a single cell.
     let level = (1..MAX_STEP)
         .find(|level| count(*level) <= MAX_SQUARES)
         .unwrap_or(MAX_STEP);

@@ -156,13 +156,13 @@ struct Request<'a> {
     center: Option<Point>,
     /// Shape and metres of its unit.
     shape: Option<(Shape, f64)>,
-    /// In place of both.
+    /// A polygon, which replaces both the center and the shape.
     polygon: Option<Polygon>,
-    /// A member of a key that is missing was named for the center.
+    /// The center was given as a member, but the key is missing.
     has_member: bool,
     shown: Shown,
     order: Option<Order>,
-    /// 0 for all.
+    /// The most results; 0 for all.
     count: usize,
     any: bool,
     destination: Option<&'a [u8]>,
@@ -182,7 +182,7 @@ fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorR
     let first = request.parse_fixed(args, form, set)?;
     request.parse_options(args, first, form, set)?;
     request.check(args, form)?;
-    // Any so many may be taken as they come; else the nearest are sought among all.
+    // With `ANY` the search can stop early. Otherwise it must see all places to find the nearest.
     let enough = if request.any { request.count + 1 } else { 0 };
     let (mut found, unit_metres) = match (set, request.center, request.shape) {
         (Some(set), ..) if let Some(polygon) = &request.polygon => {

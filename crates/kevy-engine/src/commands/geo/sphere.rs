@@ -74,7 +74,7 @@ pub(super) fn degrees(radians: f64) -> f64 {
     radians / (PI / 180.0)
 }
 
-/// Where is searched.
+/// The area that is searched.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Region {
     pub(super) center: Point,

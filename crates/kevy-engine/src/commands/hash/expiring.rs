@@ -33,7 +33,7 @@ enum Wish {
     Persist,
     /// `KEEPTTL`.
     Keep,
-    /// The fields go at this time.
+    /// The fields expire at this time.
     At(UnixMillis),
 }
 
@@ -163,7 +163,7 @@ fn wish_for(wish: Wish) -> Option<i64> {
 struct Order<'a> {
     /// Whether all of the fields must be there (`FXX`), or none (`FNX`).
     must_exist: Option<bool>,
-    /// The same for the key: Valkey's `XX` and `NX`.
+    /// Whether the key must exist or must not: Valkey's `XX` and `NX`.
     key_must_exist: Option<bool>,
     wish: Wish,
     /// Names and values in turn.
@@ -300,7 +300,7 @@ fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines
     }
 }
 
-/// Emits that fields go at `deadline`, or stay.
+/// Emits the effect that sets or removes the deadline of fields.
 fn emit_deadline(cx: &mut Context<'_>, key: &[u8], deadline: Option<i64>, names: Vec<&[u8]>) {
     let [mut at, mut count] = [itoa::Buffer::new(); 2];
     let count = count.format(names.len()).as_bytes();

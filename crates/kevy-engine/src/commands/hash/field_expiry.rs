@@ -1,4 +1,4 @@
-//! When fields of hashes go: the `HEXPIRE` and `HTTL` commands and `HPERSIST` of Redis 7.4.
+//! Expiry of hash fields: the `HEXPIRE` and `HTTL` commands and `HPERSIST` of Redis 7.4.
 //!
 //! Whatever a client says, a deadline is stored and logged as an absolute Unix time in milliseconds.
 
@@ -98,7 +98,8 @@ pub(super) fn deadline_of(
     }
 }
 
-/// Valkey takes later deadlines than Redis, and `XX` beside `GT` or `LT`. Its logs and replicas get them as they are.
+/// Whether the request is replayed, which relaxes the checks. Valkey takes later deadlines than
+/// Redis, and `XX` beside `GT` or `LT`. Its logs and replicas get them as they are.
 fn is_replayed(cx: &Context<'_>) -> bool {
     cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
@@ -211,7 +212,7 @@ pub(super) fn counted<'a>(
 struct Wish {
     condition: Condition,
     deadline: UnixMillis,
-    /// Whether the field goes at once.
+    /// The deadline has passed, so the field is removed at once.
     passed: bool,
 }
 

@@ -104,7 +104,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn redis_example() {
+    fn matches_the_example_in_the_redis_documentation() {
         let runs = runs(b"ohmytext", b"mynewtext");
         assert_eq!(
             runs,
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_common() {
+    fn strings_without_common_bytes_have_an_empty_subsequence() {
         for (first, second) in [
             (&b""[..], &b""[..]),
             (b"", b"a"),

@@ -139,7 +139,7 @@ pub(super) fn take(
     Ok(popped)
 }
 
-/// What popping from `end` is called.
+/// The name of the keyspace event for a pop from `end`.
 pub(super) fn pop_event(end: End) -> &'static str {
     match end {
         End::Left => "lpop",

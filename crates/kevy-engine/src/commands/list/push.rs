@@ -86,7 +86,7 @@ fn push_if_there(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), E
     Ok(())
 }
 
-/// What pushing to `end` is called.
+/// The name of the keyspace event for a push to `end`.
 pub(super) fn push_event(end: End) -> &'static str {
     match end {
         End::Left => "lpush",

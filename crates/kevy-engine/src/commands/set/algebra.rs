@@ -86,7 +86,7 @@ enum Combination {
 }
 
 impl Combination {
-    /// What storing the result is called.
+    /// The name of the keyspace event for storing the result.
     fn store_event(self) -> &'static str {
         match self {
             Self::Intersection => "sinterstore",

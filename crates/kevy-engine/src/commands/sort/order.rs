@@ -41,7 +41,7 @@ pub(super) fn ordered(
         } else {
             order
         };
-        // What is equal stays in its order.
+        // Equal elements keep their original order.
         order.then(a.2.cmp(&b.2))
     };
     let range = options.range(items.len());

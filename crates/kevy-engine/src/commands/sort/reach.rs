@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn only_patterns_with_a_star_lead_elsewhere() {
+    fn only_patterns_with_a_star_read_other_keys() {
         assert!(follows(&["SORT", "k", "BY", "w_*"]));
         assert!(follows(&["sort_ro", "k", "BY", "nosort", "GET", "o_*->f"]));
         assert!(!follows(&["SORT", "k", "BY", "nosort", "GET", "#"]));

@@ -39,7 +39,7 @@ enum MemberBound<'a> {
     Excluded(&'a [u8]),
 }
 
-/// One of the three.
+/// A range by rank, score or member.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Bounds<'a> {
     Ranks(RankBounds),
@@ -153,7 +153,7 @@ impl<'a> MemberBounds<'a> {
 }
 
 impl MemberBound<'_> {
-    /// How `member` lies to this end.
+    /// How `member` compares with this bound.
     fn order(&self, member: &[u8]) -> Ordering {
         match self {
             Self::Lowest => Ordering::Greater,

@@ -269,12 +269,12 @@ impl Aggregate {
     }
 }
 
-/// What is said after the keys.
+/// The options that follow the keys.
 struct Options {
     weights: Vec<f64>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// Stop counting at it; 0 for never.
+    /// The `LIMIT` at which counting stops; 0 for none.
     limit: usize,
 }
 
@@ -384,7 +384,7 @@ fn combine(
 ) -> Accumulator {
     let result = Accumulator::new(limits);
     if operation != Operation::Difference {
-        // Also decides in which order scores are added.
+        // Sorting the inputs by size also decides in which order scores are added.
         inputs.sort_by_key(|input| input.source.len());
     }
     match operation {

@@ -174,7 +174,7 @@ fn pop(cx: &mut Context<'_>, args: Args<'_>, end: End) -> Result<(), ErrorReply>
     let popped = take(cx, args.at(1), end, count.unwrap_or(1))?;
     let elements = popped.iter().map(|(member, score)| (&member[..], *score));
     match (count, popped.first()) {
-        // One member that nobody counted is no pair, even in RESP3.
+        // Without a count the reply is a flat array, even in RESP3.
         (None, Some((member, score))) => {
             cx.reply.array(2);
             cx.reply.bulk(member);

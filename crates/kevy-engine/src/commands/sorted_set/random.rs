@@ -49,7 +49,7 @@ fn many(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     };
     let wanted = count.unsigned_abs();
     if count > 0 && wanted >= set.len() as u64 {
-        // All of them, in the order in which Redis walks over them.
+        // Reply with all members, in the order in which Redis walks over them.
         let elements = set.range(0..set.len(), true);
         reply_elements(&mut cx.reply, set.len(), elements, with_scores);
         return Ok(());

@@ -96,7 +96,7 @@ enum By {
     Member,
 }
 
-/// What a command leaves open and its options may say.
+/// The options that a command fixes, and those that it leaves to its arguments.
 #[derive(Clone, Copy)]
 struct Form {
     /// Position of the range's first end; the key is before it.
@@ -252,7 +252,7 @@ impl<'a> Request<'a> {
     fn ranks(&self, set: &SortedSet) -> Range<usize> {
         let ranks = self.bounds.ranks(set, self.reverse);
         match self.bounds {
-            // Whatever offset came with the count -1, which says no limit.
+            // A range by rank ignores `LIMIT`, whose count can only be -1 here.
             Bounds::Ranks(_) => ranks,
             Bounds::Scores(_) | Bounds::Members(_) => self.limit.cut(ranks, self.reverse),
         }

@@ -55,9 +55,9 @@ struct Claim<'a> {
 /// What a claim finds out about one entry.
 enum Outcome {
     Claimed,
-    /// It was deleted from the stream, and no longer pends.
+    /// The entry was deleted from the stream, and no longer pends.
     Gone,
-    /// It is not pending, or not idle enough.
+    /// The entry is not pending, or not idle enough.
     Left,
 }
 
@@ -163,7 +163,7 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             for id in ids {
                 claim.run(entries, group, id, &mut change);
             }
-            // The consumer was there when the entry was delivered, not when the log is read.
+            // In a replay, the consumer's times are those of the delivery, not of the replay.
             if is_replayed && !change.claimed.is_empty() {
                 let ((seen_ms, active_ms), at_ms) =
                     (earlier.unwrap_or_default(), claim.delivered_ms);

@@ -40,10 +40,10 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
 /// What becomes of an entry that groups refer to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
-    /// `KEEPREF`: it goes, and stays pending.
+    /// `KEEPREF`: the entry is deleted, and stays pending.
     #[default]
     Keep,
-    /// `DELREF`: it goes, and no longer pends.
+    /// `DELREF`: the entry is deleted, and is no longer pending.
     Delete,
     /// `ACKED`: it stays until every group has read and acknowledged it.
     Await,

@@ -23,7 +23,7 @@ pub(super) enum NewId {
 /// An id; where the sequence number is missing it is `missing_seq`.
 ///
 /// # Errors
-/// It is none.
+/// If the text is not a valid id.
 pub(super) fn parse_with(text: &[u8], missing_seq: u64) -> Result<StreamId, ErrorReply> {
     parse_parts(text, missing_seq).ok_or(INVALID)
 }
@@ -31,7 +31,7 @@ pub(super) fn parse_with(text: &[u8], missing_seq: u64) -> Result<StreamId, Erro
 /// An id; where the sequence number is missing it is 0.
 ///
 /// # Errors
-/// It is none.
+/// If the text is not a valid id.
 pub(super) fn parse(text: &[u8]) -> Result<StreamId, ErrorReply> {
     parse_with(text, 0)
 }
@@ -39,7 +39,7 @@ pub(super) fn parse(text: &[u8]) -> Result<StreamId, ErrorReply> {
 /// The id of a new entry.
 ///
 /// # Errors
-/// It is none.
+/// If the text is not a valid id.
 pub(super) fn parse_new(text: &[u8]) -> Result<NewId, ErrorReply> {
     let text = to_zero_byte(text).ok_or(INVALID)?;
     if text == b"*" {
@@ -54,7 +54,7 @@ pub(super) fn parse_new(text: &[u8]) -> Result<NewId, ErrorReply> {
 /// The lowest id of a range.
 ///
 /// # Errors
-/// It is none, or there is no id above it.
+/// If the text is not a valid id, or excludes the highest one.
 pub(super) fn parse_start(text: &[u8]) -> Result<StreamId, ErrorReply> {
     match excluded(text) {
         Some(id) => parse(id)?
@@ -67,7 +67,7 @@ pub(super) fn parse_start(text: &[u8]) -> Result<StreamId, ErrorReply> {
 /// The highest id of a range.
 ///
 /// # Errors
-/// It is none, or there is no id below it.
+/// If the text is not a valid id, or excludes the lowest one.
 pub(super) fn parse_end(text: &[u8]) -> Result<StreamId, ErrorReply> {
     match excluded(text) {
         Some(id) => parse_with(id, u64::MAX)?
@@ -80,7 +80,7 @@ pub(super) fn parse_end(text: &[u8]) -> Result<StreamId, ErrorReply> {
 /// An id, or `-` for the lowest and `+` for the highest.
 ///
 /// # Errors
-/// It is none.
+/// If the text is not a valid id.
 pub(super) fn parse_bound(text: &[u8], missing_seq: u64) -> Result<StreamId, ErrorReply> {
     match text {
         b"-" => Ok(StreamId::MIN),

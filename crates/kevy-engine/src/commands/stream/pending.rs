@@ -109,7 +109,7 @@ fn xpending(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// How many, from which id to which, and how many for whom.
+/// Replies with the number of pending entries, their range of ids, and the count for each consumer.
 fn reply_summary(reply: &mut Encoder<'_>, group: &Group) {
     reply.array(4);
     reply.length(group.pending_len());

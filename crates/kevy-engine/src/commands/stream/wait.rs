@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_say_block_does_not_wait() {
+    fn a_read_without_block_does_not_wait() {
         let mut host = Host::default();
         assert!(host.line("XREAD STREAMS block $").1.is_none());
         assert!(host.line("XREAD BLOCK x STREAMS s $").1.is_none());

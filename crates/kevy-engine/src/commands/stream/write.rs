@@ -381,7 +381,7 @@ fn xsetid(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let last_id = id::parse(args.at(2))?;
     let (added, max_deleted_id) = setid_options(args, last_id)?;
     let is_replayed = is_replayed(cx.keyspace);
-    // From a client the id 0-0 says nothing.
+    // From a client, `MAXDELETEDID 0-0` leaves the id unchanged.
     let max_deleted_id = max_deleted_id.filter(|id| *id != StreamId::MIN || is_replayed);
     let set = |stream: &mut Stream, _: &EncodingLimits| {
         if last_id < stream.entries().max_deleted_id() && !is_replayed {

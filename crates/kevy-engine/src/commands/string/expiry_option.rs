@@ -4,7 +4,7 @@ use crate::number;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
 
-/// How a number says when a key goes.
+/// The unit and base of an expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimeUnit {
     /// `EX`: seconds from now.

@@ -122,7 +122,7 @@ fn set(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Sets a key for ever and tells the log.
+/// Sets a key without expiry, and emits the effect.
 fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
     ctx.keyspace
         .set_string(key, value, Expiry::Never, ctx.now, ctx.effects);

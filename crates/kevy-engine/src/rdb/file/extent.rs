@@ -1,4 +1,4 @@
-//! Where a record ends, found while its bytes arrive: what it is made of is known, what it says is not looked at.
+//! Where a record ends, found while its bytes arrive: only its structure is parsed, not its values.
 //!
 //! Each header is looked at once, and nothing is kept but a place in a small tree, so that the work is linear in the bytes
 //! however they are cut.
@@ -94,7 +94,7 @@ pub(super) fn of_value(kind: Kind) -> &'static [Part] {
 /// The data that may follow an opcode of a module: signed, unsigned, float, double, string.
 const MODULE_DATA: [&[Part]; 5] = [&[Number], &[Number], &[Bytes(4)], &[Bytes(8)], &[Text]];
 
-/// A header that cannot be: the record is damaged.
+/// An invalid header: the record is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -112,7 +112,7 @@ pub(super) struct Extent {
 struct Frame {
     parts: &'static [Part],
     at: usize,
-    /// This one included; at least 1.
+    /// The repetitions left, including the current one; at least 1.
     rounds: u64,
 }
 
@@ -274,7 +274,7 @@ fn text(bytes: &[u8]) -> Result<Option<u64>, Malformed> {
     }
 }
 
-/// The same for a compressed string, whose first byte is not in `bytes`.
+/// How many bytes a compressed string takes. Its first byte is not in `bytes`.
 fn packed(bytes: &[u8]) -> Result<Option<u64>, Malformed> {
     let Some((count, first)) = number(bytes)? else {
         return Ok(None);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_is_known_before_it_arrives() {
+    fn announced_length_is_known_before_the_bytes_arrive() {
         let mut extent = Extent::new(&[&[Text]]);
         assert_eq!(extent.advance(b"\0\x81\0\0\x01\0\0\0\0\0"), Ok(None));
         assert_eq!(extent.at_least(), 10 + (1 << 40));
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_that_cannot_be_are_damage() {
+    fn invalid_headers_are_rejected() {
         assert_eq!(found(&[&[Text]], b"\0\xc4"), Err(Malformed));
         assert_eq!(found(&[&[Number]], b"\0\xc0"), Err(Malformed));
         assert_eq!(found(&[&[ModuleData]], b"\0\x06"), Err(Malformed));

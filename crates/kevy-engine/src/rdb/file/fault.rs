@@ -36,11 +36,11 @@ pub enum FaultKind {
     TooLong(u64),
     /// The file ends before it says that it does.
     Truncated,
-    /// The file ends well, but what came before is not what was written.
+    /// The file is complete, but its checksum is wrong.
     Checksum {
-        /// What the file says.
+        /// The checksum stored in the file.
         expected: u64,
-        /// What its bytes give.
+        /// The checksum computed from its bytes.
         found: u64,
     },
 }

@@ -5,10 +5,10 @@ use super::fault::ModuleId;
 use alloc::borrow::Cow;
 use kevy_proto::time::UnixMillis;
 
-/// What there is next.
+/// The result of one step of reading.
 #[derive(Debug)]
 pub enum Step<'a> {
-    /// This.
+    /// The next item of the file.
     Item(Item<'a>),
     /// More bytes are needed to tell.
     NeedsMore,
@@ -23,7 +23,7 @@ pub enum Item<'a> {
     Version(u16),
     /// Something about the file: `redis-ver` and its like.
     Aux {
-        /// What.
+        /// The field's name.
         name: Cow<'a, [u8]>,
         /// Its value.
         value: Cow<'a, [u8]>,
@@ -32,7 +32,7 @@ pub enum Item<'a> {
     Database(u64),
     /// How many keys the database has.
     Sizes {
-        /// All of them.
+        /// The number of all keys.
         keys: u64,
         /// Those with a deadline.
         with_deadline: u64,
@@ -70,7 +70,7 @@ pub struct KeyItem<'a> {
     pub key: Cow<'a, [u8]>,
     /// What it holds.
     pub value: Decoded<'a>,
-    /// When it goes. The time may have come.
+    /// The key's deadline, which may have passed.
     pub deadline: Option<UnixMillis>,
     /// Seconds since it was used.
     pub idle_seconds: u32,
@@ -88,7 +88,7 @@ pub struct UnsupportedKey<'a> {
     pub key: Cow<'a, [u8]>,
     /// Its type.
     pub kind: UnsupportedType,
-    /// When it goes. The time may have come.
+    /// The key's deadline, which may have passed.
     pub deadline: Option<UnixMillis>,
     /// Where in the file it begins.
     pub offset: u64,

@@ -36,10 +36,10 @@ pub struct FileReader {
     /// Where in the file `start` is.
     offset: u64,
     stage: Stage,
-    /// Of all that is no longer in the buffer.
+    /// The checksum of the bytes that have left the buffer.
     digest: crc_fast::Digest,
     attributes: Attributes,
-    /// Of the consumers of the next key.
+    /// The active times of the next key's stream consumers.
     active_times: Vec<u8>,
     version: u16,
     database: u64,
@@ -128,7 +128,7 @@ impl FileReader {
 
     /// The next bytes of the file. Bytes that were not yet read are kept, so take all items first.
     pub fn push(&mut self, bytes: &[u8]) {
-        // All that is done with at once: a checksum of many small parts takes its time.
+        // Checksum all consumed bytes at once, since many small updates are slow.
         self.digest.update(&self.buffer[..self.start]);
         self.buffer.drain(..mem::take(&mut self.start));
         if self.buffer.is_empty() {
@@ -384,7 +384,7 @@ impl FileReader {
         Reader::new(&self.buffer[record.start + 1..record.end])
     }
 
-    /// Is done with `length` bytes, which are a record or the header.
+    /// Consumes `length` bytes, which are a record or the header.
     fn pass(&mut self, length: usize) {
         self.start += length;
         self.offset += length as u64;
@@ -399,7 +399,7 @@ impl FileReader {
         }
     }
 
-    /// A record that has a header that cannot be.
+    /// The fault for a record with an invalid header.
     fn damage(&self, record: Record) -> Fault {
         self.fault_in(record, self.start..self.buffer.len(), self.offset)
     }

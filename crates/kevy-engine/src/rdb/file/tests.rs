@@ -102,7 +102,7 @@ fn every_type_comes_back_with_its_deadline() {
 }
 
 #[test]
-fn pieces_do_not_matter() {
+fn result_does_not_depend_on_how_the_input_is_split() {
     let bytes = written(&filled(), FileVersion::Redis7_4);
     let (items, _) = read(&bytes, bytes.len()).unwrap();
     for piece in [1, 2, 7, 1000, 65_536] {
@@ -191,7 +191,7 @@ fn keys_without_elements_are_left_out_however_they_are_packed() {
 }
 
 #[test]
-fn what_is_said_of_a_key_is_said_of_the_next_one_only() {
+fn key_attributes_apply_only_to_the_next_key() {
     let bytes = file(
         "0009",
         &[
@@ -263,7 +263,7 @@ fn a_damaged_stream_without_entries_is_not_taken_for_an_empty_key() {
 }
 
 #[test]
-fn what_follows_the_end_is_left() {
+fn bytes_after_the_end_are_left_unread() {
     let mut reader = FileReader::new(EncodingLimits::default());
     reader.push(&[&file("0010", &[])[..], b"*1\r\n"].concat());
     while let Step::Item(_) = reader.next().unwrap() {}
@@ -273,7 +273,7 @@ fn what_follows_the_end_is_left() {
 }
 
 #[test]
-fn what_is_not_read_is_named() {
+fn unreadable_files_give_the_matching_fault() {
     let kind = |bytes: &[u8]| fault(bytes).kind;
     assert_eq!(kind(b"*3\r\n$3\r\n"), FaultKind::NotRdb);
     assert_eq!(kind(b"REDIS00x1"), FaultKind::NotRdb);
@@ -312,7 +312,7 @@ fn what_is_not_read_is_named() {
 }
 
 #[test]
-fn nothing_is_kept_for_what_is_merely_announced() {
+fn an_announced_length_allocates_nothing() {
     let mut reader = FileReader::new(EncodingLimits::default());
     reader.push(b"REDIS0012\0\x01k\x80\x7f\xff\xff\xff");
     while let Step::Item(_) = reader.next().unwrap() {}
@@ -357,7 +357,7 @@ fn sealed(body: &[u8]) -> Vec<u8> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
-    fn no_bytes_are_a_panic(body in prop::collection::vec(any::<u8>(), 0..80), piece in 1..90_usize) {
+    fn no_input_causes_a_panic(body in prop::collection::vec(any::<u8>(), 0..80), piece in 1..90_usize) {
         let bytes = sealed(&body);
         let whole = read(&bytes, bytes.len()).map(|seen| seen.0);
         prop_assert_eq!(read(&bytes, piece).map(|seen| seen.0), whole);

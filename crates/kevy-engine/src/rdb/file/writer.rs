@@ -107,7 +107,7 @@ impl FileWriter {
         self.numbered_database(0, keys, with_deadline);
     }
 
-    /// The same for any database.
+    /// Begins the database `number`, with the sizes for Redis's tables.
     pub fn numbered_database(&mut self, number: u32, keys: u64, with_deadline: u64) {
         self.out.push(opcode::DATABASE);
         put_length(&mut self.out, number.into());
@@ -124,7 +124,7 @@ impl FileWriter {
         self.key_with_access(entry, None, fields_now_ms)
     }
 
-    /// The same, with its idle time or its counter.
+    /// Writes a key with its idle time or its counter.
     ///
     /// # Errors
     /// As [`FileWriter::key`].

@@ -24,7 +24,7 @@ pub struct Field<'a> {
     pub name: &'a [u8],
     /// What it holds.
     pub value: &'a [u8],
-    /// When it goes, in Unix milliseconds.
+    /// When it expires, in Unix milliseconds.
     pub deadline: Option<i64>,
 }
 
@@ -157,7 +157,7 @@ impl OwnField {
     pub(super) fn field(&self) -> Field<'_> {
         match Field::read(&self.0) {
             Some((field, _)) => field,
-            // Never: by the invariant.
+            // Unreachable by the invariant.
             None => Field {
                 name: &[],
                 value: &[],
@@ -188,7 +188,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn an_encoded_field_reads_back() {
         for name_len in [0, 1, 7, 8, 31, 32, 10_000] {
             for value_len in [0, 15, 16, 127, 128] {
                 for deadline in [None, Some(0), Some(i64::MAX)] {

@@ -130,7 +130,7 @@ impl Packed {
         }
     }
 
-    /// They are the lowest bits of the first byte.
+    /// The flags are the lowest bits of the first byte.
     #[inline]
     fn flags(&self) -> usize {
         usize::from(self.0.first_or_zero()) % (1 << FLAG_BITS)

@@ -135,7 +135,7 @@ impl Chunks {
             });
             return;
         }
-        // What was at the end is inside from now on and less likely to change.
+        // The end piece becomes an inner one, which rarely changes, so free its spare room.
         if number < self.pieces.len() {
             self.change(number, Packed::shrink_to_fit);
         }

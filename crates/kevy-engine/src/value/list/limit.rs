@@ -16,7 +16,7 @@ impl Limit {
     pub(super) fn of(limits: &EncodingLimits) -> Self {
         match limits.list_max_listpack_size {
             count @ 1.. => Self::Count(count as usize),
-            // Redis lets at least one element be.
+            // Redis allows at least one element per piece.
             0 => Self::Count(1),
             -1 => Self::Bytes(4 << 10),
             -2 => Self::Bytes(8 << 10),

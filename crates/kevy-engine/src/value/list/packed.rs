@@ -255,7 +255,7 @@ impl Packed {
         self.bytes.reserve_exact(wanted - self.bytes.len());
     }
 
-    /// Says whether there is room now: there is none for what `start` cannot count.
+    /// Makes `room` bytes in front. Returns false if the offset would not fit in `start`.
     fn reserve_front(&mut self, room: usize) -> bool {
         if self.start as usize >= room {
             return true;
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn little_room_is_left_in_small_ones() {
+    fn small_pieces_have_little_spare_capacity() {
         let mut ten = Packed::default();
         (0..10).for_each(|_| ten.push_back(b"0123456789"));
         assert_eq!(ten.heap_bytes(), 128);

@@ -203,7 +203,7 @@ fn a_large_list_takes_little_more_than_its_elements() {
 }
 
 #[test]
-fn memory_comes_back() {
+fn removing_elements_frees_memory() {
     let limits = EncodingLimits::default();
     let mut list = pushed(100_000, &limits);
     list.pop(End::Left, 99_990, &limits);

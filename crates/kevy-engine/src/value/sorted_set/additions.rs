@@ -47,7 +47,7 @@ fn emit_addition(key: &[u8], elements: &[(&[u8], f64)], effects: &mut Effects) {
             }
             effects.emit(&request);
         }
-        // Counted as a change.
+        // An empty effect only counts the change.
         _ => effects.emit(&[]),
     }
 }

@@ -79,12 +79,12 @@ impl Large {
         Some((rank, self.members.score(id)))
     }
 
-    /// How many elements come first whose scores are `before` something.
+    /// The number of leading elements whose scores satisfy `before`.
     pub(super) fn position_by_score(&self, before: impl Fn(f64) -> bool) -> usize {
         self.ranking.position(&|e| before(e.score))
     }
 
-    /// How many elements come first whose members are `before` something.
+    /// The number of leading elements whose members satisfy `before`.
     pub(super) fn position_by_member(&self, before: impl Fn(&[u8]) -> bool) -> usize {
         self.ranking
             .position(&|e| before(self.members.member(e.id)))
@@ -214,7 +214,7 @@ impl Capturable for Large {
     }
 }
 
-/// How an element lies to that of member `id`.
+/// How an element compares with that of member `id`.
 fn order(members: &Members, id: u32) -> impl Fn(Element) -> Ordering {
     let (member, score) = (members.member(id), members.score(id));
     move |e| {

@@ -251,7 +251,7 @@ impl Members {
         }
     }
 
-    /// What led to slot `id` leads to `to` instead.
+    /// Makes the chain link that points to slot `id` point to `to`.
     fn redirect(&mut self, id: u32, to: u32) {
         let bucket = self.bucket_of(self.slots[id as usize].hash);
         let mut before = self.buckets[bucket];
@@ -349,7 +349,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn members_are_those_of_a_map(
+        fn members_behave_like_a_map(
             steps in proptest::collection::vec((any::<bool>(), 0..200_u32), 0..600),
         ) {
             let mut members = Members::new(1);

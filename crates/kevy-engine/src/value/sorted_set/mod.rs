@@ -95,7 +95,8 @@ impl SortedSet {
         }
     }
 
-    /// How many elements come first whose scores are `before` something: true for a beginning of the order.
+    /// The number of leading elements whose scores satisfy `before`, which must hold for a prefix
+    /// of the order.
     pub fn position_by_score(&self, before: impl Fn(f64) -> bool) -> usize {
         match &self.form {
             Form::Packed(packed) => packed
@@ -106,7 +107,8 @@ impl SortedSet {
         }
     }
 
-    /// How many elements come first whose members are `before` something. Means something if all scores are equal.
+    /// The number of leading elements whose members satisfy `before`. Meaningful only if all scores
+    /// are equal.
     pub fn position_by_member(&self, before: impl Fn(&[u8]) -> bool) -> usize {
         match &self.form {
             Form::Packed(packed) => packed

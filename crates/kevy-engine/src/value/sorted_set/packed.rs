@@ -35,10 +35,10 @@ const IS_OUTGROWN: u8 = 32;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Packed(CompactBytes<14>);
 
-/// How scores lie.
+/// How the scores are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Column {
-    /// All are the base.
+    /// All scores equal the base.
     Same,
     /// Four bits each, the lower half of a byte first.
     Nibbles,
@@ -215,7 +215,7 @@ impl Packed {
     }
 }
 
-/// How elements are to lie.
+/// The layout chosen for a set of elements.
 struct Plan {
     column: Column,
     base: f64,
@@ -224,7 +224,7 @@ struct Plan {
 }
 
 impl Plan {
-    /// The shortest for these elements, of which there is at least one.
+    /// The shortest layout for these elements, of which there is at least one.
     fn of(elements: &[(&[u8], f64)]) -> Self {
         let (first, lowest) = elements[0];
         let is_equal = elements

@@ -83,7 +83,7 @@ impl Ranking {
         self.root.relocate(mover);
     }
 
-    /// Adds an element; `order` says how another one lies to it.
+    /// Adds an element; `order` says how another one compares with it.
     pub(super) fn insert(&mut self, element: Element, order: &impl Fn(Element) -> Ordering) {
         let Some(right) = self.root.insert(element, order, &mut self.leaves) else {
             return;
@@ -137,7 +137,8 @@ impl Ranking {
         }
     }
 
-    /// How many elements come first that are `before` something: it must hold for a beginning of the order.
+    /// The number of leading elements that satisfy `before`, which must hold for a prefix of the
+    /// order.
     pub(super) fn position(&self, before: &impl Fn(Element) -> bool) -> usize {
         let (mut node, mut rank) = (&self.root, 0);
         loop {
@@ -391,7 +392,7 @@ impl Child {
         }
     }
 
-    /// Notes anew what is below.
+    /// Recomputes the child's count and first element.
     fn refresh(&mut self) {
         self.count = self.node.count();
         if let Some(Element { score, id }) = self.node.first() {
@@ -495,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_go_leaf_by_leaf() {
+    fn ranges_are_removed_one_leaf_at_a_time() {
         let mut ranking = Ranking::new();
         ranking.fill((0..10_000).map(element));
         let mut ids = Vec::new();

@@ -210,7 +210,7 @@ impl Block {
             values_at: at,
         };
         let elements = if same { count } else { 2 * count };
-        // The count at the end is one more.
+        // Skip one more element: the count that ends the entry.
         for _ in 0..=elements {
             at = element::read(bytes, at)?.1;
         }
@@ -292,7 +292,7 @@ impl<'a> Entry<'a> {
         self.count
     }
 
-    /// Whether there are no fields: never, but asked for beside [`Entry::len`].
+    /// Whether the entry has no fields, which is never so.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

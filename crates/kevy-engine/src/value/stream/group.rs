@@ -36,11 +36,11 @@ type Ids = SortedMap<StreamId, ()>;
 /// An entry delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// To whom.
+    /// The consumer that got the entry.
     pub consumer: ConsumerNumber,
-    /// When last, in Unix milliseconds.
+    /// The time of the last delivery, in Unix milliseconds.
     pub delivered_ms: i64,
-    /// How often.
+    /// The number of deliveries.
     pub deliveries: i64,
 }
 

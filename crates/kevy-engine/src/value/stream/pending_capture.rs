@@ -18,13 +18,13 @@ pub(super) struct PendingCapture {
 #[derive(Debug)]
 struct GroupCapture {
     name: Name,
-    /// By number.
+    /// The consumers' names, by number.
     consumers: Vec<Option<Name>>,
     /// The highest id that was pending.
     last: StreamId,
     /// What was pending under the ids that have changed.
     saved: BTreeMap<StreamId, Option<Pending>>,
-    /// Then all of it is saved, and a group of this name is another one.
+    /// The group was destroyed. All of it is saved, and a later group of this name is another one.
     is_destroyed: bool,
     /// The ids that the first walk has written.
     gone: BTreeSet<StreamId>,

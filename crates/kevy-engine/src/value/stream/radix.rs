@@ -94,7 +94,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_keys_add_is_the_tree(ids in prop::collection::btree_set(id(), 0..60), order: Vec<prop::sample::Index>) {
+        fn nodes_added_by_each_key_sum_to_the_size_of_the_tree(ids in prop::collection::btree_set(id(), 0..60), order: Vec<prop::sample::Index>) {
             let mut blocks = SortedMap::default();
             let mut ids: Vec<StreamId> = ids.into_iter().collect();
             let sorted = ids.clone();

@@ -160,7 +160,8 @@ pub(super) fn emit_ids(stream: &Stream, key: &[u8], effects: &mut Effects) {
     let entries = &stream.entries;
     let mut digits = itoa::Buffer::new();
     let (last, deleted) = (entries.last_id(), entries.max_deleted_id());
-    // `XSETID` does not take a last id below the highest deleted one, but goes back there when nobody mentions that.
+    // `XSETID` refuses a last id below a given `MAXDELETEDID`. So set the higher id first, and
+    // lower it in a request without that option.
     let highest = last.max(deleted);
     effects.emit(&[
         b"XSETID",
