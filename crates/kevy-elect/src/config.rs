@@ -1,29 +1,29 @@
-//! What an election needs to know.
+//! The configuration of an election.
 
 use crate::{Membership, Timing, TimingFault};
 use kevy_proto::election::Ballot;
 
-/// What an election needs to know.
+/// The configuration of an election.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// Who the members are.
     pub membership: Membership,
-    /// The constants.
+    /// The timeouts.
     pub timing: Timing,
     /// How many shards each member has.
     pub shards: u16,
-    /// What others are told of where this member's shard 0 streams its log.
+    /// The port at which this member's shard 0 streams its log, as announced to the others.
     pub stream_port: Option<u16>,
-    /// What this machine is made to do wrong, by a test that shows that it would be found.
+    /// A deliberate bug, with which a test shows that the bug would be found.
     #[doc(hidden)]
     pub mutation: Mutation,
 }
 
 impl Config {
-    /// With the constants of the service.
+    /// Creates a configuration without a mutation.
     ///
     /// # Errors
-    /// If the constants do not fit each other.
+    /// If the timeouts are inconsistent.
     pub fn new(membership: Membership, timing: Timing, shards: u16) -> Result<Self, TimingFault> {
         timing.check()?;
         Ok(Self {
@@ -36,11 +36,11 @@ impl Config {
     }
 }
 
-/// What a machine can be made to do wrong. For tests only.
+/// A deliberate bug in the election. For tests only.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mutation {
-    /// Nothing.
+    /// No bug.
     #[default]
     None,
     /// Messages leave before the ballot that they depend on is durable.
@@ -63,7 +63,7 @@ pub enum Mutation {
     RestartDoesNotWait,
     /// A member without a ballot takes itself for a new one.
     BlankVotes,
-    /// A quorum is one of the members that are alive.
+    /// A majority of the live members counts as a quorum.
     QuorumOfLive,
     /// The owner continues streams by their offset, whatever epoch a handshake names.
     IgnoreEpochInHandshake,
@@ -86,7 +86,7 @@ pub enum Mutation {
 }
 
 impl Mutation {
-    /// Whether it is `other`; never without the feature `mutations`.
+    /// Whether this mutation is `other`. Always false without the feature `mutations`.
     pub fn is(self, other: Self) -> bool {
         cfg!(feature = "mutations") && self == other
     }

@@ -5,7 +5,7 @@ use kevy_proto::election::{Ballot, NodeId, Refusal, ShardPosition};
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 
-/// What is to be done, in the order in which it is handed out.
+/// A request or a report to the owner of the election, which must handle them in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// First stop acknowledging anything that comes from primaries of lower epochs than the ballot's; then make the ballot
@@ -14,17 +14,18 @@ pub enum Effect {
     Persist(Ballot),
     /// This member asks for votes.
     BecameCandidate {
-        /// In this epoch.
+        /// The epoch in which it stands.
         epoch: Epoch,
     },
-    /// A majority voted for this member. Fetch what is missing, then [`crate::Election::handle_caught_up`]; at once if it is nothing.
+    /// A majority voted for this member. Fetch what is missing, then
+    /// [`crate::Election::handle_caught_up`]; call that at once if nothing is missing.
     Won {
         /// The epoch.
         epoch: Epoch,
-        /// What members of the majority have beyond what is here.
+        /// The data that voters have and this member lacks.
         missing: Vec<Missing>,
     },
-    /// What is to be fetched has changed: this replaces what was said before. Nothing: fetch no more.
+    /// Replaces the list of what to fetch. An empty list stops the fetch.
     CatchUp {
         /// The epoch.
         epoch: Epoch,
@@ -56,9 +57,9 @@ pub enum Effect {
     },
     /// Replicate from this member, and from nobody else.
     Follow {
-        /// Who has opened writes.
+        /// The primary, which has begun to accept writes.
         primary: NodeId,
-        /// In which epoch. Streams of lower epochs are not to be taken.
+        /// The primary's epoch. Streams of lower epochs must be refused.
         epoch: Epoch,
     },
     /// The primary was not heard for `down_after`, gave up, or belongs to an epoch that is over. A stream that still flows from it
@@ -69,17 +70,17 @@ pub enum Effect {
     },
     /// A handover is over.
     HandoverEnded {
-        /// Who was to be primary.
+        /// The member that was to become the primary.
         target: NodeId,
-        /// Whether it is. If not and there was no `StepDown`, this member is primary as before; else there is an election in
-        /// which it takes part.
+        /// Whether the target is the primary now. If not and there was no `StepDown`, this member
+        /// is primary as before; else there is an election in which it takes part.
         done: bool,
     },
     /// A member was not heard for `down_after`.
     Down(NodeId),
     /// A member that was down is heard again.
     Up(NodeId),
-    /// For the log.
+    /// An event to log.
     Report(Report),
 }
 
@@ -88,60 +89,60 @@ pub enum Effect {
 pub struct Missing {
     /// Which shard.
     pub shard: ShardId,
-    /// How far it must come.
+    /// The position that the shard must reach.
     pub target: ShardPosition,
-    /// The voters that have exactly that.
+    /// The voters that are at exactly that position.
     pub holders: Vec<NodeId>,
 }
 
-/// What is worth knowing.
+/// An event of the election that the owner should log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Report {
     /// There was no readable ballot: this member neither votes nor stands before it has learned the epoch from enough others, and,
     /// if that epoch had a primary, before it has followed one up to its end.
     BallotLost,
-    /// It has learned it.
+    /// This member has learned the current epoch after losing its ballot.
     BallotLearned {
         /// The epoch.
         epoch: Epoch,
     },
-    /// Its copy of the data, which was lost, is whole again: it may vote.
+    /// This member's copy of the data, which was lost, is whole again: it may vote.
     CopyWhole {
         /// The primary's epoch.
         epoch: Epoch,
     },
     /// A vote was refused to a candidate.
     VoteRefused {
-        /// To whom.
+        /// The candidate that was refused.
         candidate: NodeId,
         /// The epoch it stood in.
         epoch: Epoch,
-        /// Why.
+        /// The reason for the refusal.
         reason: Refusal,
     },
     /// A vote was given.
     Voted {
-        /// To whom.
+        /// The candidate that got the vote.
         candidate: NodeId,
-        /// In which epoch.
+        /// The epoch of the vote.
         epoch: Epoch,
     },
     /// Not enough votes came.
     CandidacyFailed {
         /// The epoch.
         epoch: Epoch,
-        /// How many came, the own one included.
+        /// The number of votes, including this member's own.
         votes: usize,
     },
-    /// Writes open without what these voters have more: they cannot be reached in time, and what they have beyond was not
-    /// acknowledged under `min_replicas`, since a majority has no more than what is here.
+    /// Writes open without the extra entries of these voters, which could not be reached in time.
+    /// No majority has those entries, so they were not acknowledged under `min_replicas`.
     OpenedWithout {
         /// The epoch.
         epoch: Epoch,
         /// The voters.
         voters: Vec<NodeId>,
     },
-    /// What a majority has could not be fetched: the primacy is given up before writes opened.
+    /// The winner could not fetch what a majority has, and resigned before it accepted writes.
     GaveUp {
         /// The epoch.
         epoch: Epoch,
@@ -155,7 +156,7 @@ pub enum Report {
     ShardsMismatch {
         /// Which member.
         member: NodeId,
-        /// How many it has.
+        /// Its number of shards.
         shards: usize,
     },
     /// A message came from a member with another table, and was ignored.
@@ -165,16 +166,16 @@ pub enum Report {
     },
     /// A message came from, or was meant for, somebody else, and was ignored.
     Stranger {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// For whom it was.
+        /// The intended receiver.
         to: NodeId,
     },
     /// Another member says that it is primary of the epoch that this one is primary of. This cannot be, and is ignored.
     TwoPrimaries {
         /// The epoch.
         epoch: Epoch,
-        /// The other.
+        /// The other member that claims to be the primary.
         other: NodeId,
     },
 }

@@ -2,7 +2,7 @@
 //!
 //! * [`Membership`]: who the members are, and how many are a quorum.
 //! * [`Reconfiguration`]: how they agree to add or remove one.
-//! * [`Timing`]: the constants, and the rule that ties lease, silence and clock drift together.
+//! * [`Timing`]: the timeouts, and the rule that ties lease, silence and clock drift together.
 //! * [`Election`]: the machine of earlier releases, which kevy no longer uses.
 //!
 //! Nothing here knows of sockets, files or clocks. The design is in docs/decisions/0011-elections.md.

@@ -7,7 +7,7 @@ use kevy_proto::election::{NodeId, NodeIdFault};
 use kevy_proto::group::join_names;
 use kevy_proto::log::checksum;
 
-/// The most members of a table.
+/// The maximum number of members.
 pub const MAX_MEMBERS: usize = 31;
 /// The distance from a member's client port to its election port, unless a setting names the latter.
 const ELECTION_PORT_OFFSET: u16 = 200;
@@ -21,16 +21,16 @@ pub struct Member {
     pub id: NodeId,
     /// The name or address of its host; an IPv6 address in brackets.
     pub host: String,
-    /// Where its election listens.
+    /// The port on which the member listens for election traffic.
     pub elect_port: u16,
-    /// Where its clients connect.
+    /// The port on which the member listens for clients.
     pub client_port: u16,
 }
 
 /// The table of members, seen by one of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Membership {
-    /// In the order of their names.
+    /// The members, sorted by name.
     members: Vec<Member>,
     own: usize,
     /// The names in the setting, without those that [`Membership::including`] has added.
@@ -41,16 +41,16 @@ pub struct Membership {
 /// What is wrong with a table.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipFault {
-    /// It is empty.
+    /// The table is empty.
     #[error("peers is empty")]
     Empty,
-    /// It has more than [`MAX_MEMBERS`] members.
+    /// The table has more than [`MAX_MEMBERS`] members.
     #[error("peers has {0} members; the maximum is {MAX_MEMBERS}")]
     TooMany(usize),
     /// An entry is not `id@host:elect_port:client_port` or `id@host:port`.
     #[error("'{0}' in peers is not <id>@<host>:<elect_port>:<client_port> or <id>@<host>:<port>")]
     Shape(String),
-    /// An entry's name is none.
+    /// An entry's name is not a valid node id.
     #[error("'{0}' in peers: {1}")]
     Id(String, NodeIdFault),
     /// An entry's host is empty, too long, or not visible ASCII.
@@ -62,18 +62,18 @@ pub enum MembershipFault {
     /// Two entries have this name.
     #[error("'{0}' appears twice in peers")]
     Duplicate(NodeId),
-    /// Two entries, of these names, listen for elections at the same place.
+    /// The two named entries have the same election address.
     #[error("'{0}' and '{1}' in peers listen for elections at the same address")]
     SameAddress(NodeId, NodeId),
-    /// The own name is not in the table.
+    /// This member's name is not in the table.
     #[error("node_id '{0}' is not in peers")]
     UnknownOwn(NodeId),
 }
 
-/// What an operator should know of a table that is right.
+/// A weakness of a valid table that an operator should know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipWarning {
-    /// Nobody can take over.
+    /// There is only one member, so nobody can take over.
     Alone,
     /// Both members are needed: if one is down, the other is fenced. Two are less available than one.
     Two,
@@ -150,8 +150,8 @@ impl Membership {
         Self::new(self.own().id, members)
     }
 
-    /// Adds those of `former`, in the form of `peers`, that the table lacks: a member that is being removed has to be reached
-    /// until the group has agreed on that. The checksum stays.
+    /// Adds the members of `former`, in the form of `peers`, that the table lacks: a member that is
+    /// being removed has to be reached until the group has agreed on that. The checksum stays.
     #[must_use]
     pub fn including(mut self, former: &str) -> Self {
         let own = self.own().id;
@@ -181,7 +181,7 @@ impl Membership {
         &self.members
     }
 
-    /// This member's place in [`Membership::members`].
+    /// This member's index in [`Membership::members`].
     pub fn own_index(&self) -> usize {
         self.own
     }
@@ -191,13 +191,13 @@ impl Membership {
         &self.members[self.own]
     }
 
-    /// A member's place in [`Membership::members`].
+    /// A member's index in [`Membership::members`].
     pub fn index_of(&self, id: &NodeId) -> Option<usize> {
         let found = self.members.binary_search_by(|member| member.id.cmp(id));
         found.ok()
     }
 
-    /// The places of all others.
+    /// The indexes of all other members.
     pub fn others(&self) -> impl Iterator<Item = usize> + use<> {
         let own = self.own;
         (0..self.members.len()).filter(move |index| *index != own)
@@ -208,7 +208,7 @@ impl Membership {
         self.checksum
     }
 
-    /// What an operator should know.
+    /// The warning that the number of members calls for, if any.
     pub fn warning(&self) -> Option<MembershipWarning> {
         match self.configured.len() {
             1 => Some(MembershipWarning::Alone),
@@ -229,13 +229,13 @@ fn same_address(members: &[Member]) -> Option<(NodeId, NodeId)> {
     })
 }
 
-/// Of names only: members may know each other by different addresses.
+/// The checksum covers only names, because members may know each other by different addresses.
 pub(crate) fn checksum_of(names: &[NodeId]) -> u32 {
     checksum(join_names(names).as_bytes())
 }
 
 impl fmt::Display for Member {
-    /// Its entry in `peers`.
+    /// Formats the member as an entry of `peers`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (id, host) = (self.id, &self.host);
         write!(f, "{id}@{host}:{}:{}", self.elect_port, self.client_port)
@@ -269,7 +269,7 @@ impl Member {
     }
 }
 
-/// The host, and what stands behind the colon after it.
+/// Splits an address into the host and the text after its colon.
 fn split_host(address: &str) -> Option<(&str, &str)> {
     if address.starts_with('[') {
         let end = address.find(']')? + 1;
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_are_read_in_any_order() {
+    fn peers_with_one_or_two_ports_are_parsed_in_any_order() {
         let table = parse("c@10.0.0.3:16100:6004, b@host-2:6004,a@[::1]:1:65535").unwrap();
         let of = |index: usize| {
             let member = &table.members()[index];
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_is_named() {
+    fn each_invalid_table_gets_its_own_error() {
         let fault = |peers: &str| parse(peers).map(|_| ()).unwrap_err().to_string();
         assert_eq!(fault(""), "peers is empty");
         assert_eq!(fault(" , "), "peers is empty");
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checksum_is_of_the_names() {
+    fn the_checksum_depends_only_on_the_member_names() {
         let sum = |peers: &str| parse(peers).unwrap().checksum();
         assert_eq!(sum("a@h:1,b@h:2"), sum("b@x:5,a@y:6:7"));
         assert_ne!(sum("a@h:1,b@h:2"), sum("a@h:1,b@h:2,c@h:3"));

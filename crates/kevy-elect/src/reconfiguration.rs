@@ -26,22 +26,22 @@ pub struct Reconfiguration {
     /// By then every lease and candidacy under an earlier version has ended.
     settled_at: Instant,
     is_ready: bool,
-    /// By place in the table: what each said last, and when.
+    /// The last status of each member and its time, in the order of the table.
     heard: Vec<Option<(ListStatus, Instant)>>,
     mutation: Mutation,
 }
 
-/// What becomes of a member's `peers` setting.
+/// How a member's `peers` setting relates to the group's member list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// It names the members of the group.
+    /// The setting names the members of the group.
     None,
-    /// It takes effect when these members run with it, and have caught up.
+    /// The setting takes effect when these members run with it, and have caught up.
     Pending(Vec<NodeId>),
     /// These members have a third list.
     Conflict(Vec<NodeId>),
-    /// It differs in more than one member.
+    /// The setting is refused, because it differs in more than one member.
     Refused,
 }
 
@@ -83,7 +83,8 @@ impl Reconfiguration {
         checksum_of(&self.list.members)
     }
 
-    /// Whose support counts. The owner applies it before it handles the message that came with a status.
+    /// The quorum of the current list. The owner applies it before it handles the message that came
+    /// with a status.
     pub fn quorum(&self) -> Quorum {
         let (table, own) = (&self.membership, self.membership.own_index());
         let place = |id: &NodeId| table.index_of(id);
@@ -125,7 +126,7 @@ impl Reconfiguration {
         self.proposal().map(|_| self.settled_at)
     }
 
-    /// Says whether it has, and whether all writes go to members that stay.
+    /// Sets whether the owner has caught up, and whether all writes go to members that stay.
     pub fn set_ready(&mut self, is_ready: bool, now: Instant) {
         self.is_ready = is_ready && self.catch_up_since().is_some_and(|since| since <= now);
         self.advance(now);
@@ -138,7 +139,7 @@ impl Reconfiguration {
         })
     }
 
-    /// What goes with each message.
+    /// The status that is sent with each message.
     pub fn status(&self) -> ListStatus {
         let mut status = ListStatus::default();
         status.list.clone_from(&self.list);
@@ -187,7 +188,7 @@ impl Reconfiguration {
         true
     }
 
-    /// `list` is durable.
+    /// Notes that `list` is durable.
     pub fn handle_stored(&mut self, list: &MemberList, now: Instant) {
         self.is_durable = *list == self.list;
         self.advance(now);
@@ -250,7 +251,7 @@ impl Reconfiguration {
         lacking.copied().collect()
     }
 
-    /// What becomes of this member's setting.
+    /// How this member's `peers` setting relates to the group's member list.
     pub fn change(&self, now: Instant) -> Change {
         let (list, configured) = (&self.list, self.membership.configured());
         if !list.next.is_empty() {

@@ -1,4 +1,4 @@
-//! The constants, and the rule between them.
+//! The timeouts of an election, and the rule that relates them.
 //!
 //! A primary may acknowledge until `lease` after it *sent* the round that a majority answered. Each of that majority gives its
 //! vote to nobody else until `down_after` after it *received* that round, which is later. Two clocks that run at different rates
@@ -17,15 +17,16 @@ use core::time::Duration;
 /// How much a clock may gain or lose against true time, in millionths: a tenth. Crystals stay below 200; a clock that is being
 /// slewed by a time daemon, below 1000.
 pub const MAX_CLOCK_DRIFT_PPM: u64 = 100_000;
-/// How many rounds of heartbeats the shortest span must have room for.
+/// The minimum number of heartbeats within the shortest timeout.
 const MIN_ROUNDS: u32 = 2;
 /// How many rounds are remembered at most.
 const MAX_ROUNDS: u32 = 1024;
 
-/// The constants of an election. In service they are [`Timing::default`]; a simulation may pass others.
+/// The timeouts of an election. In production they are [`Timing::default`]; a simulation may pass
+/// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timing {
-    /// How often a member says that it is there.
+    /// The interval between heartbeats.
     pub heartbeat: Duration,
     /// After how much silence a member counts as down; for how long a voter is bound to the primary it heard.
     pub down_after: Duration,
@@ -33,8 +34,8 @@ pub struct Timing {
     pub election_timeout: Duration,
     /// For how long a primary may acknowledge after it sent a round that a majority answered.
     pub lease: Duration,
-    /// How long an elected member fetches from all that it could, before it makes do with a majority; and as long again, until
-    /// it gives up.
+    /// How long a winner tries to fetch the best copy before it settles for that of a majority.
+    /// After the same time again, it gives up.
     pub catch_up: Duration,
 }
 
@@ -50,7 +51,7 @@ impl Default for Timing {
     }
 }
 
-/// What is wrong with constants.
+/// Why a set of timeouts is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TimingFault {
     /// With clocks that drift, the lease may outlast a voter's promise.
@@ -68,7 +69,7 @@ pub enum TimingFault {
 }
 
 impl Timing {
-    /// Whether the constants fit each other.
+    /// Checks that the timeouts are consistent.
     ///
     /// # Errors
     /// The first rule that they break.
@@ -89,7 +90,7 @@ impl Timing {
         Ok(())
     }
 
-    /// How many rounds are remembered: those that an answer may still matter of.
+    /// How many heartbeat rounds are remembered: all whose answers can still matter.
     pub(crate) fn rounds(&self) -> usize {
         let rounds = self.down_after.as_nanos() / self.heartbeat.as_nanos().max(1);
         (rounds as usize + 2).min(MAX_ROUNDS as usize)
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_candidacy_ends_before_a_member_that_starts_votes() {
+    fn the_election_timeout_must_be_shorter_than_the_startup_wait() {
         let timing = Timing {
             election_timeout: Duration::from_secs(5),
             ..Timing::default()
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_are_frequent_but_not_too_frequent() {
+    fn a_heartbeat_interval_that_is_too_long_or_too_short_is_refused() {
         let with = |heartbeat| Timing {
             heartbeat,
             ..Timing::default()

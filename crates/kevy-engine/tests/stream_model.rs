@@ -329,7 +329,7 @@ proptest! {
 }
 
 #[test]
-fn a_removed_stream_frees_all_its_memory() {
+fn deleting_all_entries_frees_the_memory_of_a_stream() {
     let limits = EncodingLimits::default();
     let mut stream = Stream::default();
     let empty = stream.heap_bytes();

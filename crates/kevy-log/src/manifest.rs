@@ -43,7 +43,7 @@ pub struct Manifest {
     pub shards: u16,
     /// What the segments build on; without one they begin with an empty shard.
     pub snapshot: Option<SnapshotFile>,
-    /// The first and the last segment. The last may still be missing: the manifest is written before it.
+    /// The numbers of the first and the last segment.
     pub segments: (u64, u64),
 }
 

@@ -8,7 +8,7 @@ use kevy_scope::{Effect, ScopeIndex, View};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// What is to be done, in the order in which it is handed out.
+/// A request to the host, which must carry the requests out in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Connect to `host:port`, then call `handle_connected` or `handle_closed`.
@@ -25,7 +25,8 @@ pub enum Action {
     Flush(Durability, u64),
     /// Followers have acknowledged writes: wake whoever waits for them.
     Acknowledged,
-    /// The move that `begin_move` has accepted is over; the error is a reply, its code first.
+    /// The move that `begin_move` accepted has ended. The error is the text of a reply, starting
+    /// with its code.
     MoveEnded(Result<(), String>),
     /// For the simulator's observer.
     Notice(Notice),
@@ -34,11 +35,11 @@ pub enum Action {
 /// What a write has to survive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// What `appendfsync` promises for an acknowledged write.
+    /// The failures that the `appendfsync` policy covers for an acknowledged write.
     Acknowledged,
-    /// A power loss, whenever the log is synced next.
+    /// The write must survive a power loss, but can wait for the next regular sync.
     Synced,
-    /// A power loss: sync the log now.
+    /// The write must survive a power loss, and the log is synced at once.
     Forced,
 }
 
@@ -47,13 +48,13 @@ pub enum Durability {
 pub enum Notice {
     /// An effect of ownership, before it is carried out.
     Effect(Effect),
-    /// It began to move a scope to that member.
+    /// This member began to move a scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
-    /// As the writer: the stream ends here now.
+    /// This member writes the scope, whose stream now ends at this position.
     Wrote(ScopeIndex, StreamPosition),
-    /// As a follower: it acknowledges the stream up to here.
+    /// This member follows the scope, and acknowledges its stream up to this position.
     Applied(ScopeIndex, StreamPosition),
-    /// As a follower: it has begun a full sync, or a partial one.
+    /// This member follows the scope, and has begun a full or a partial sync.
     Subscribed(ScopeIndex, bool),
     /// A record of the writer's stream could not be applied.
     Diverged(ScopeIndex),

@@ -6,11 +6,11 @@ use std::time::Duration;
 /// What a member is started with, beside its tables.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// What it follows.
+    /// Which scopes the member follows.
     pub duties: Duties,
-    /// The constants.
+    /// The timeouts of the election.
     pub timing: Timing,
-    /// What becomes of what a fallback accepted.
+    /// What happens to the writes that a fallback accepted, once the configured writer returns.
     pub handback: Handback,
     /// Whether the host has a disk. Without one, unreplicated writes cannot be saved.
     pub has_disk: bool,
@@ -24,7 +24,7 @@ pub struct MemberConfig {
 pub struct Policy {
     /// `min_replicas_to_write`.
     pub min_replicas: usize,
-    /// How many replicas outside the cluster count towards it now.
+    /// How many replicas outside the cluster count towards `min_replicas_to_write` now.
     pub outside_replicas: usize,
     /// `min_replicas_max_lag_ms`.
     pub max_lag: Duration,

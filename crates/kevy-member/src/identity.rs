@@ -16,11 +16,12 @@ use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often a stranger, an ignored member and a change that does not complete are logged.
+/// How often a member of another group, an ignored member and a change that does not complete are
+/// logged.
 const REPORT_INTERVAL: Duration = Duration::from_mins(1);
 /// How often the host looks whether a change of members can go on.
 const DRIVE_INTERVAL: Duration = Duration::from_millis(100);
-/// For how long after its last message it is shown in `INFO`.
+/// How long a member of another group is shown in `INFO` after its last message.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
 /// For how long the test write may fail or hang. It is well below the lease, so that a sick primary can still keep its role.
 const PROBE_PATIENCE: Duration = Duration::from_millis(1500);
@@ -40,11 +41,11 @@ pub struct Identity {
     down_after: Duration,
     mutation: Mutation,
     state: State,
-    /// Until there is an id, that of the setting.
+    /// The member list. Until the group has an id, it is that of the `peers` setting.
     members: Reconfiguration,
     rng: Rng,
     nonce: u64,
-    /// In the order of the table.
+    /// What is known of each member, in the order of the table.
     peers: Vec<Peer>,
     file: SmallFile,
     /// The list that the file was last asked to hold, and that of the write under way.
@@ -69,7 +70,8 @@ pub struct Identity {
 enum State {
     Reading,
     Unknown,
-    /// Nobody hears of it before it is durable: after a crash this member would draw another.
+    /// This member has generated an id. It is not announced before it is durable, because after a
+    /// crash this member would generate another.
     Drawn(GroupId),
     Known(GroupId),
 }
@@ -87,14 +89,14 @@ struct Peer {
 enum Said {
     #[default]
     Nothing,
-    /// Its release has no ids.
+    /// The member runs a release without group ids.
     NoHello,
     NoId,
     OurId,
 }
 
 impl Identity {
-    /// Begins to read the file. `entropy`: other random bits at each start.
+    /// Creates the identity, and begins to read its file. `entropy` must differ at each start.
     pub fn new(membership: Membership, down_after: Duration, entropy: u64) -> Self {
         let (mut rng, mut file) = (Rng::from_seed(entropy), SmallFile::default());
         file.read(GROUP_FILE, MAX_GROUP_FILE_BYTES);
@@ -142,7 +144,7 @@ impl Identity {
         self.redis.as_deref()
     }
 
-    /// Stores and announces that address.
+    /// Stores and announces the address of the Redis that the group follows.
     #[doc(hidden)]
     pub fn set_redis(&mut self, address: Option<String>) {
         if self.redis != address {
@@ -156,7 +158,8 @@ impl Identity {
         &self.members
     }
 
-    /// Whose support counts; nobody's until the file is read. It may change with each call that takes `&mut self`.
+    /// The members whose votes count. There are none until the file is read. The quorum may change
+    /// with each call that takes `&mut self`.
     pub fn quorum(&self) -> Quorum {
         match self.state {
             State::Reading => Quorum::new(self.membership.own_index(), [None].into_iter()),
@@ -164,7 +167,7 @@ impl Identity {
         }
     }
 
-    /// Once known, it never changes.
+    /// The id of the group. Once known, it never changes.
     pub fn group(&self) -> Option<GroupId> {
         match self.state {
             State::Known(group) => Some(group),
@@ -183,7 +186,8 @@ impl Identity {
         self.peers[member].said == Said::OurId
     }
 
-    /// Completes what goes with a message to a member. Returns the checksum of the table to send, or none if nothing may be sent.
+    /// Fills in the announcement for a message to a member. Returns the checksum of the table to
+    /// send, or none if nothing may be sent.
     pub fn announce(&self, to: usize, own: &mut Announcement, now: Instant) -> Option<u32> {
         let (mut hello, peer) = (Hello::default(), &self.peers[to]);
         (hello.group, hello.nonce, hello.echo) = (self.group(), self.nonce, peer.nonce);
@@ -273,7 +277,8 @@ impl Identity {
         }
     }
 
-    /// Whether it has stored the address of a member that its table lacks. The table changes only with a restart.
+    /// Whether this member has stored the address of a member that its table lacks. The table
+    /// changes only with a restart.
     pub fn needs_restart(&self) -> bool {
         self.extended.is_some() && self.file.is_idle()
     }
@@ -354,7 +359,7 @@ impl Identity {
         self.drive_at <= now
     }
 
-    /// Goes on with a change of members. `is_ready`: see [`Reconfiguration::set_ready`].
+    /// Advances a membership change. `is_ready`: see [`Reconfiguration::set_ready`].
     pub fn drive(&mut self, is_ready: bool, now: Instant) {
         self.drive_at = now + DRIVE_INTERVAL;
         self.members.set_ready(is_ready, now);
@@ -434,7 +439,7 @@ impl Identity {
         Some(operation)
     }
 
-    /// It has ended.
+    /// Handles the result of the file operation.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
         match self.file.handle(result, now) {
             Some(SmallFileEvent::Read(bytes)) => self.recall(&bytes, now),
@@ -463,7 +468,7 @@ impl Identity {
         };
         self.redis.clone_from(&file.redis);
         self.begin(State::Known(file.id), Some(file.list.clone()), now);
-        // Otherwise it is written again, with the addresses of this run.
+        // A file that is out of date is written again, with the addresses of this run.
         if self.contents().as_ref() == Some(&file) {
             self.members.handle_stored(&file.list, now);
             self.saved = Some(file.list);

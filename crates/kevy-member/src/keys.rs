@@ -20,10 +20,10 @@ const KEYS_PER_SCAN: usize = 512;
 
 /// The keys of a host, in one or more stores. A store is locked when it is first used, and stays so until [`Stores::commit`].
 pub trait Stores {
-    /// How many there are.
+    /// The number of stores.
     fn count(&self) -> usize;
 
-    /// Which one has `key`.
+    /// The index of the store that holds `key`.
     fn index_of(&self, key: &[u8]) -> usize;
 
     /// A store's keys, and where to emit what is done to them.
@@ -63,7 +63,7 @@ impl Name {
         Self::new(transfer.database(), transfer.key())
     }
 
-    /// What an effect concerns.
+    /// The database and the key that an effect changes.
     pub(crate) fn of_effect(effect: Args<'_>) -> Option<Self> {
         Some(Self::new(split_effect(effect).0, key_of(effect)?))
     }
@@ -81,7 +81,7 @@ impl Name {
 pub(crate) struct Cursor {
     store: usize,
     database: u32,
-    /// Within that database, once the walk has begun there.
+    /// The position within that database, once the walk has begun there.
     frontier: Option<Box<Frontier>>,
 }
 
@@ -204,7 +204,8 @@ impl Keys<'_> {
     /// Applies the effects of another member.
     ///
     /// # Errors
-    /// The name of the first that is not of this scope, or fails. Those before it are applied.
+    /// The name of the first effect that is not of this scope, or fails. Those before it are
+    /// applied.
     pub(crate) fn apply(&mut self, requests: &Requests<'_>) -> Result<(), String> {
         self.apply_all(&[*requests])
     }

@@ -4,7 +4,7 @@ use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// For so long after a client has waited for followers there are no pauses.
+/// Sending is not delayed for this long after a client has waited for followers.
 const URGENT_FOR: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_load_that_nobody_waits_for_is_paced() {
+    fn records_are_batched_under_load_unless_a_client_waits_for_followers() {
         let (mut pacer, now) = (Pacing::default(), Instant::default());
         pacer.note_sent(1, now);
         assert!(!pacer.is_paused(false, now));

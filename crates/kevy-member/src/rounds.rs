@@ -1,5 +1,5 @@
-//! Numbered questions to the host: whether older views are out of use, and whether changes are durable. One round of each kind
-//! is under way at a time, and answers for all that was asked before it began.
+//! Numbers the barriers and flushes that are requested from the host. One round of each kind is
+//! under way at a time, and completes all requests that were made before it began.
 
 use crate::{Action, Durability};
 
@@ -23,7 +23,7 @@ impl Rounds {
 pub(crate) struct Barriers(Rounds);
 
 impl Barriers {
-    /// The barrier goes out behind the views that are published in this turn.
+    /// Requests a barrier, which follows the views published in this turn. Returns its number.
     pub(crate) fn request(&mut self) -> u64 {
         self.0.wanted += 1;
         self.0.wanted
@@ -42,7 +42,7 @@ impl Barriers {
     }
 }
 
-/// From the weakest to the strongest: a round also answers for the kinds before it.
+/// From the weakest to the strongest: a round also completes the requests of the kinds before it.
 const KINDS: [Durability; 3] = [
     Durability::Acknowledged,
     Durability::Synced,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_answers_only_for_what_was_asked_before_it() {
+    fn a_round_completes_only_the_requests_made_before_it_began() {
         let mut flushes = Flushes::default();
         let first = flushes.request(Durability::Forced);
         assert_eq!(

@@ -1,4 +1,5 @@
-//! Whether a command may run on this member, by the scopes of its keys. Nothing of what is refused was done.
+//! Whether a command may run on this member, by the scopes of its keys. A refused command has no
+//! effect.
 
 use kevy_elect::Membership;
 use kevy_engine::Command;
@@ -29,7 +30,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// A writer without a lease.
+    /// The error of a writer that has lost its lease.
     pub const FENCED: ErrorReply =
         ErrorReply::text("NOREPLICAS primary lost quorum; writes fenced");
 }
@@ -46,7 +47,7 @@ impl From<Refusal> for ErrorReply {
 }
 
 impl Router {
-    /// `table` gets the scope of the keys under no other.
+    /// Creates the router, and adds a scope to `table` for the keys under no prefix.
     pub fn new(membership: Membership, table: ScopeTable) -> Self {
         Self {
             membership,
@@ -101,7 +102,7 @@ impl Router {
     /// The scopes of a command's keys, if it may run at `now`.
     ///
     /// # Errors
-    /// Why it may not.
+    /// The reason why the command may not run.
     pub fn check(
         &self,
         view: &View,

@@ -6,13 +6,13 @@ use kevy_proto::scope::{SCOPE_MEMORY_FILE, ScopeMemoryFault, ScopeState};
 use kevy_scope::Memory;
 use std::{fmt, io};
 
-/// Where a file is kept that cannot be read.
+/// The name to which a file that cannot be parsed is renamed.
 const DAMAGED_FILE: &str = "scopes.meta.damaged";
 
 /// Why a node must not start.
 #[derive(Debug)]
 pub enum ScopesError {
-    /// A newer kevy wrote it.
+    /// A newer kevy wrote the file.
     Newer(u32),
     /// The disk does not work.
     Disk(DiskFault),

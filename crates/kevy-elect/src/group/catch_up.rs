@@ -35,7 +35,7 @@ pub(super) struct CatchingUp {
 #[derive(Clone, Debug, PartialEq, Hash)]
 enum Step {
     Waiting,
-    /// The winner could write, but this member may have a better copy.
+    /// The winner could write, but the member at this index may have a better copy.
     Awaiting(usize),
     Fetching(Fetch),
     Ready,
@@ -48,7 +48,7 @@ pub struct Fetch {
     pub from: usize,
     /// The keys.
     pub region: Regions<bool>,
-    /// Whether they replace those here, or are added to them.
+    /// Whether the fetched keys replace the local ones, or are added to them.
     pub purpose: Purpose,
     /// That member's position.
     pub target: Option<Position>,
@@ -61,7 +61,7 @@ pub enum Obstacle {
     AwaitsMembers(Vec<NodeId>),
     /// Every reachable copy of this region may lack acknowledged writes.
     NoCurrentCopy(Stem),
-    /// This member has the best copy, and another `scopes` setting.
+    /// The named member has the best copy, and another `scopes` setting.
     OtherTable(NodeId),
 }
 
@@ -107,7 +107,7 @@ impl Domain {
             .find_map(|stem| self.obstacle_of(peers, stem))
     }
 
-    /// The same for one region.
+    /// What would keep a winner from writing one region.
     pub fn obstacle_of(&self, peers: &Peers, stem: &Stem) -> Option<Obstacle> {
         self.survey(peers, stem, None).err()
     }
@@ -132,7 +132,7 @@ impl Domain {
         }
     }
 
-    /// The keys of the present [`Purpose::Merge`] are here.
+    /// Notes that the keys of the current [`Purpose::Merge`] have arrived.
     pub fn note_merged(&mut self) {
         if let Role::CatchingUp(state) = &mut self.role
             && let Step::Fetching(fetch) = core::mem::replace(&mut state.step, Step::Waiting)

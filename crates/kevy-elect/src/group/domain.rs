@@ -26,7 +26,7 @@ pub struct Domain {
     shape: Shape,
     pub(super) role: Role,
     pub(super) ballot: Ballot,
-    /// What a restart would find. Others hear only of this.
+    /// The ballot on disk. Only this one is announced to other members.
     pub(super) durable: Option<Ballot>,
     pub(super) local: Local,
     /// The last status of each member.
@@ -43,7 +43,7 @@ pub struct Domain {
     pub(super) caught_up_at: Option<Instant>,
     /// The last term for which a refusal was reported.
     pub(super) refused_in: u64,
-    /// What the last urgent heartbeat was sent for.
+    /// The state that the last urgent heartbeat announced.
     announced: Option<(RoleName, bool, Resignation, Wishes)>,
     events: VecDeque<Event>,
 }
@@ -74,13 +74,13 @@ impl Role {
 /// What the host knows about a domain.
 #[derive(Clone, Debug, Hash)]
 pub struct Local {
-    /// What it has. The positions cover every write that it has acknowledged.
+    /// The host's copy of each region. The positions cover every write that it has acknowledged.
     pub copies: Regions<Copy>,
     /// A position that survives a power loss.
     pub synced: Option<Position>,
-    /// What it wants.
+    /// The host's preferences for the election.
     pub wishes: Wishes,
-    /// It must not stand, not even as a successor.
+    /// This member must not stand for election, not even as a successor.
     pub is_withdrawn: bool,
     /// The term whose lease some thread of the host may still rely on. Nobody hears of its resignation until that has ended.
     pub lease_in_use: Option<u64>,
@@ -89,7 +89,7 @@ pub struct Local {
 /// What the host has to do with the keys of a domain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Duty<'a> {
-    /// Leave them as they are, and supply them to the winner of the term.
+    /// Leave the keys as they are, and supply them to the winner of the term.
     Wait,
     /// Replicate from the member at this index.
     Follow(usize),
@@ -103,30 +103,30 @@ pub enum Duty<'a> {
     Write,
 }
 
-/// Something for the log. Each carries its term.
+/// An event to log. Each variant carries its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
     /// The member has learned the term from the others.
     Recovered(u64),
-    /// Its copy counts again.
+    /// The member's copy is trusted again.
     Trusted(u64),
-    /// It asks for votes.
+    /// The member has become a candidate.
     Stood(u64),
-    /// It has voted for this member.
+    /// The member has voted for the named candidate.
     Voted(u64, NodeId),
-    /// It does not vote for this member, whose copy is behind its own.
+    /// The member refuses its vote to the named candidate, whose copy is behind its own.
     Refused(u64, NodeId),
-    /// It has lost, with so many votes.
+    /// The member has lost the election, with this many votes.
     Lost(u64, usize),
-    /// A majority has voted for it.
+    /// A majority has voted for the member.
     Won(u64),
-    /// It goes on without the better copy of this member, which it could not fetch.
+    /// The winner proceeds without the better copy of the named member, which it could not fetch.
     Skipped(u64, NodeId),
-    /// It cannot get all acknowledged writes, or a lease.
+    /// The winner has resigned, because it could not get all acknowledged writes or a lease.
     GaveUp(u64),
-    /// A higher term has ended its own.
+    /// A higher term has ended the member's own.
     Deposed(u64),
-    /// This member claims to have won the same term.
+    /// The named member claims to have won the same term.
     Conflict(u64, NodeId),
 }
 
@@ -184,7 +184,7 @@ impl Domain {
         }
     }
 
-    /// Identifies the keys.
+    /// The value that identifies which keys belong to this domain.
     pub fn shape(&self) -> Shape {
         self.shape
     }
@@ -216,10 +216,10 @@ impl Domain {
         })
     }
 
-    /// A ballot is durable.
+    /// Notes that `ballot` is durable.
     ///
     /// # Panics
-    /// If it is older than the last.
+    /// If its term is older than that of the last stored ballot.
     pub fn handle_stored(&mut self, ballot: Ballot) {
         assert!(
             self.durable().is_none_or(|old| old.term <= ballot.term),
@@ -235,7 +235,7 @@ impl Domain {
         &self.local
     }
 
-    /// The same, to update it.
+    /// The state that the host reports, for the host to update.
     pub fn local_mut(&mut self) -> &mut Local {
         &mut self.local
     }

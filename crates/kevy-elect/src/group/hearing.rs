@@ -23,7 +23,7 @@ pub(super) struct Heard {
 pub(super) struct Leader {
     pub(super) index: usize,
     pub(super) term: u64,
-    /// It accepts followers.
+    /// The winner accepts followers.
     pub(super) is_open: bool,
     /// The promise to vote for nobody else, and the winner's round upon which it was made.
     pub(super) promise: Promise,
@@ -39,7 +39,7 @@ impl Domain {
         heard.map(|heard| &heard.status)
     }
 
-    /// The same for a member that is up and divides the keys differently.
+    /// The last status of a member that is up and divides the keys differently.
     pub fn differing_status_of(&self, peers: &Peers, index: usize) -> Option<&Status> {
         let heard = self.heard[index]
             .as_ref()
@@ -242,7 +242,7 @@ impl Domain {
     /// The host has shown by other means that the positions which it reports cover every write that this member has acknowledged.
     pub fn trust(&mut self) {
         if matches!(self.role, Role::Follower { .. }) && !self.ballot.is_trusted {
-            // It may have voted in this term, on another disk.
+            // This member may have voted in this term, on another disk.
             (self.ballot.is_trusted, self.ballot.vote) = (true, Vote::Unknown);
         }
     }
@@ -270,7 +270,8 @@ impl Domain {
             let term = answers.fold(self.term(), |term, (_, status)| {
                 term.max(status.ballot.term)
             });
-            // It may have voted in that term. Before the first term it cannot have acknowledged anything.
+            // This member may have voted in that term. Before the first term it cannot have
+            // acknowledged anything.
             (self.ballot.term, self.ballot.vote, self.ballot.is_trusted) =
                 (term, Vote::Unknown, term == 0);
             self.role = Role::FOLLOWER;

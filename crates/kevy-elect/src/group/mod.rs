@@ -48,7 +48,7 @@ pub struct Config {
     /// Set if every member replicates the whole log, at this port. Writes then wait for a number of members, and a winner
     /// consults a majority. Otherwise writes wait for an in-sync set, and a winner consults one of that.
     pub stream_port: Option<u16>,
-    /// The constants.
+    /// The timeouts.
     pub timing: Timing,
     /// A deliberate bug, for tests.
     pub mutation: Mutation,
@@ -62,7 +62,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// A member that starts with the `stored` ballots, which may be of another table, or lost. `entropy` differs at each start.
+    /// Creates a member from the `stored` ballots, which may be of another table, or lost.
+    /// `entropy` must differ at each start.
     pub fn new(config: Config, stored: &[Ballot], entropy: u64, now: Instant) -> Self {
         let peers = Peers::new(config, entropy, now);
         let (stems, stored): (_, Vec<_>) = (&peers.config().stems, stored.iter().collect());
@@ -95,7 +96,7 @@ impl Group {
         &self.domains
     }
 
-    /// A domain, to hand something in.
+    /// A domain for the host to update, with the shared state that its methods need.
     pub fn domain_mut(&mut self, index: usize) -> (&mut Domain, &Peers) {
         (&mut self.domains[index], &self.peers)
     }
@@ -105,7 +106,8 @@ impl Group {
         self.peers.quorum = quorum;
     }
 
-    /// A sick member does not stand, and nobody waits for it.
+    /// Sets whether this member's disk is failing. Such a member does not stand for election, and
+    /// nobody waits for it.
     pub fn set_sick(&mut self, is_sick: bool) {
         if core::mem::replace(&mut self.peers.is_sick, is_sick) != is_sick {
             self.peers.notify_all();
@@ -191,7 +193,7 @@ impl Group {
         self.peers.notify_all();
     }
 
-    /// The same, in a round that began no earlier than `since`.
+    /// Sends all members a heartbeat, in a round that began no earlier than `since`.
     pub fn probe(&mut self, since: Instant, now: Instant) {
         let (rounds, interval) = (
             self.peers.heartbeats.rounds(),

@@ -16,7 +16,7 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Debug)]
 pub struct Peers {
     config: Arc<Config>,
-    /// The entry of this member is not used.
+    /// The state of each member. The entry of this member is not used.
     all: Vec<Peer>,
     pub(super) heartbeats: Heartbeats,
     pub(super) quorum: Quorum,
@@ -28,7 +28,7 @@ pub struct Peers {
 #[derive(Clone, Debug, Hash)]
 struct Peer {
     liveness: Liveness,
-    /// Its last round, which is echoed to it.
+    /// The member's last heartbeat round, which is echoed to it.
     round: Option<u64>,
     stream_port: Option<u16>,
     /// The term in which it is the primary of a group without scopes.
@@ -125,7 +125,7 @@ impl Peers {
         self.all[index].liveness.is_down()
     }
 
-    /// Whether a member has said that its disk is sick.
+    /// Whether a member has said that its disk is failing.
     pub fn is_sick(&self, index: usize) -> bool {
         if index == self.own() {
             self.is_sick
@@ -181,7 +181,8 @@ impl Peers {
         self.config.mutation.is(mutation)
     }
 
-    /// Returns a time after which the heartbeat was sent, if it echoes a round of this run.
+    /// Records a heartbeat. Returns a time after which it was sent, if it echoes a round of this
+    /// run.
     pub(super) fn hear(
         &mut self,
         from: usize,

@@ -25,7 +25,8 @@ impl Domain {
         self.may_vote(peers, self.term().saturating_add(1))
     }
 
-    /// Whether no lease can still rest on this member when `term` begins.
+    /// Whether this member may vote in `term`, which requires that no lease still depends on its
+    /// promise.
     fn may_vote(&self, peers: &Peers, term: u64) -> bool {
         let resigned = self.resignation.term;
         let is_bound = self

@@ -172,14 +172,15 @@ impl Domain {
         }
     }
 
-    /// Calls the hand-over off. Nobody has heard of it.
+    /// Aborts the hand-over, which has not been announced to anybody yet.
     pub fn abort_handover(&mut self) {
         if let Role::HandingOver(writer, _) = &self.role {
             self.role = Role::Writer(writer.clone());
         }
     }
 
-    /// The successor has everything, and is elected next. If it fails, an ordinary election follows.
+    /// Resigns in favour of the successor, which has all writes and is elected next. If it fails,
+    /// an ordinary election follows.
     ///
     /// # Panics
     /// Unless a hand-over is under way.
@@ -195,7 +196,8 @@ impl Domain {
         }
     }
 
-    /// A resignation need not be stored: a restart never leads an old term again.
+    /// Gives up the term. A resignation need not be stored: a restart never leads an old term
+    /// again.
     pub(super) fn resign_in_favour_of(&mut self, successor: Option<Successor>) {
         assert!(
             self.leads(),

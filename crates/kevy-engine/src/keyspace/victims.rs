@@ -41,8 +41,8 @@ impl Victims {
         self.cut
     }
 
-    /// The eviction score that three times as many sampled keys reach. Another keyspace whose
-    /// victims reach it may evict too; the margin allows for sampling noise.
+    /// The eviction score that three times as many keys reach. Another keyspace whose victims reach
+    /// it may evict too, so that stores with similar keys evict side by side.
     pub fn bar(&self) -> i64 {
         self.bar
     }

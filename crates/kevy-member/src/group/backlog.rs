@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// How many bytes of records stay in memory: of one scope, and of all.
 const TAIL_BYTES: (usize, usize) = (4 * 1024 * 1024, 16 * 1024 * 1024);
-/// Memory holds at most this part of the backlog.
+/// The records in memory are limited to the backlog size divided by this.
 const TAIL_PART: usize = 8;
-/// One in so many bytes of records is indexed, up to so many.
+/// The bytes of records between two index entries, and the maximum number of entries.
 const INDEX: (usize, usize) = (512 * 1024, 4096);
 /// The length of one read from a segment.
 const READ_BYTES: usize = 512 * 1024;
@@ -86,7 +86,8 @@ fn select(table: &ScopeTable, scope: ScopeIndex, entry: &Bytes) -> Bytes {
     entry.clone()
 }
 
-/// If `effect` flushes or swaps `scope`: the same for no other scope, because each has its own stream.
+/// If `effect` flushes or swaps `scope`, restricts it to that scope, because each scope has its own
+/// stream.
 fn narrow(table: &ScopeTable, scope: ScopeIndex, effect: Args<'_>) -> Option<RequestBuffer> {
     let (scoped, own) = (Scoped::parse(effect)?, stem(table, scope));
     scoped.selects(own).then(|| {
@@ -142,8 +143,9 @@ impl Tail {
 }
 
 impl Context {
-    /// Shortens the tail of a scope. Each of `needs` keeps the records behind an offset, while the tail has at most so many bytes.
-    /// Returns whether the tail is longer than it would be without them.
+    /// Drops the oldest records of a scope from memory. Each `(offset, bytes)` of `needs` keeps the
+    /// records after `offset`, as long as the tail is within `bytes`. Returns whether `needs` kept
+    /// any record.
     pub(super) fn trim_tail(&mut self, scope: ScopeIndex, needs: &[(u64, usize)]) -> bool {
         let limit = TAIL_BYTES
             .0
@@ -229,7 +231,7 @@ impl Context {
         ))
     }
 
-    /// The read of [`Readers::poll`] has ended.
+    /// Handles the result of the read that [`Readers::poll`] requested.
     pub(super) fn handle_backlog_read(&mut self, result: &DiskResult) {
         let reader = self
             .readers

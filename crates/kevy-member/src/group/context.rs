@@ -32,7 +32,7 @@ pub(super) struct Context {
     pub(super) policy: Policy,
     pub(super) group: Group,
     pub(super) identity: Identity,
-    /// In the order of the table.
+    /// This member's copy of each scope, in the order of the table.
     pub(super) copies: Vec<LocalCopy>,
     pub(super) links: Links,
     pub(super) storage: Storage,
@@ -40,7 +40,7 @@ pub(super) struct Context {
     pub(super) barriers: Barriers,
     pub(super) flushes: Flushes,
     pub(super) actions: VecDeque<Action>,
-    /// The end of a move, which its client hears of behind the view that shows it.
+    /// The result of a move. It is held back until the view that reflects the move is published.
     pub(super) move_result: Option<Action>,
     /// Records that have left the memory can be read from the log.
     pub(super) has_backlog: bool,
@@ -109,7 +109,7 @@ impl LocalCopy {
     }
 }
 
-/// A position as the simulator's observer takes it.
+/// Converts a position to the type that the simulator's observer uses.
 pub(super) fn in_stream(position: Position) -> StreamPosition {
     StreamPosition {
         stream: position.branch,
@@ -179,7 +179,8 @@ impl Context {
         &self.copies[scope.index()]
     }
 
-    /// Says what some keys are from now on. [`Context::log_contents`] has to precede any change of them.
+    /// Sets which copy the keys of `region` belong to. [`Context::log_contents`] has to precede any
+    /// change of them.
     pub(super) fn set_contents(
         &mut self,
         scope: ScopeIndex,
@@ -236,7 +237,7 @@ impl Context {
         }
     }
 
-    /// What a subscription says of its sender's group.
+    /// The checksum by which a subscription identifies its sender's group.
     pub(super) fn group_checksum(&self) -> u32 {
         self.identity
             .group()
@@ -256,7 +257,7 @@ impl Context {
         CHUNK_BYTES.min(self.policy.backlog_bytes / 16 + 1)
     }
 
-    /// The same for a frame of records.
+    /// About how many bytes of records a frame has.
     pub(super) fn records_bytes(&self) -> usize {
         self.frame_bytes().min(RECORDS_BYTES)
     }

@@ -1,4 +1,4 @@
-//! Where the log meets the scopes that this member writes.
+//! Turns log entries into the records of the scopes that this member writes.
 //!
 //! A commit only notes which scopes it has changed. Whoever turns commits into a log entry numbers that entry as the next record of
 //! each of these scopes, and leaves it here for the member.
@@ -51,7 +51,7 @@ struct Feed {
 pub(super) struct Logged {
     pub(super) position: Position,
     pub(super) entry: Bytes,
-    /// Its offset in the log's backlog.
+    /// The entry's offset in the log's backlog.
     pub(super) log_offset: Option<u64>,
 }
 
@@ -70,22 +70,22 @@ pub(super) struct Acks {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
     all: u128,
-    /// Those that a client has written. Nobody waits for the replication of an expiry.
+    /// The scopes that a client has written. Nobody waits for the replication of an expiry.
     awaited: u128,
 }
 
 impl Changed {
-    /// Whether there are none.
+    /// Whether no scope has changed.
     pub fn is_empty(self) -> bool {
         self.all == 0
     }
 
-    /// Whether `scope` is among them.
+    /// Whether `scope` has changed.
     pub fn contains(self, scope: ScopeIndex) -> bool {
         self.all & (1 << scope.index()) != 0
     }
 
-    /// One bit for each of them, at its index modulo 64.
+    /// One bit for each changed scope, at its index modulo 64.
     pub fn folded(self) -> u64 {
         (self.all | self.all >> 64) as u64
     }
@@ -101,12 +101,12 @@ impl Changed {
     }
 }
 
-/// A record of each of some scopes.
+/// The position of one record in each of several scopes, for which a reply may wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Written(Vec<(ScopeIndex, Position)>);
 
 impl Feeds {
-    /// No scope is written yet.
+    /// Creates the feeds, all closed.
     pub fn new(table: ScopeTable) -> Self {
         let by_scope = table.iter().map(|_| Feed::default()).collect();
         Self {
@@ -210,7 +210,8 @@ impl Feeds {
         self.good[scope.index()].load(Ordering::Acquire)
     }
 
-    /// How many followers each scope of `written` has, at least, that have applied it or made it durable.
+    /// The number of followers that have applied `written`, or with `durably` synced it. Of several
+    /// scopes, the lowest number counts.
     pub fn followers_with(&self, written: &Written, durably: bool) -> usize {
         let feeds = &self.state.lock().by_scope;
         written
@@ -248,7 +249,8 @@ impl Feeds {
         })
     }
 
-    /// Later commits become the records behind `start`. All stores are locked, and all commits logged.
+    /// Opens the feed: later commits become the records after `start`. The caller has locked all
+    /// stores and logged all commits.
     pub(super) fn open(&self, scope: ScopeIndex, start: Position) {
         self.state.lock().by_scope[scope.index()] = Feed {
             is_open: true,
@@ -257,7 +259,7 @@ impl Feeds {
         };
     }
 
-    /// All stores are locked, and all commits logged.
+    /// Closes the feed. The caller has locked all stores and logged all commits.
     pub(super) fn close(&self, scope: ScopeIndex) {
         self.state.lock().by_scope[scope.index()].is_open = false;
         self.good[scope.index()].store(0, Ordering::Release);
@@ -279,7 +281,8 @@ impl Feeds {
         std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_waited_for)
     }
 
-    /// Returns whether they have changed, and the last record that may have been acknowledged by the old ones.
+    /// Publishes the followers' acknowledgements. Returns whether they have changed, and the last
+    /// record that may have been acknowledged by the old ones.
     pub(super) fn set_acks(&self, scope: ScopeIndex, acks: Acks, good: usize) -> (bool, u64) {
         let feed = &mut self.state.lock().by_scope[scope.index()];
         let is_other_count = self.good_followers(scope) != good;

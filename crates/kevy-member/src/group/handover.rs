@@ -27,7 +27,7 @@ pub(super) struct Handover {
     target: usize,
     /// A client waits for the end.
     pub(super) is_requested: bool,
-    /// When it is called off, unless the writer has resigned by then.
+    /// When the hand-over is aborted, unless the writer has resigned by then.
     pub(super) deadline: Option<Instant>,
     stage: Stage,
     quiesced_at: Option<Instant>,
@@ -38,9 +38,9 @@ pub(super) struct Handover {
 #[derive(Debug)]
 enum Stage {
     Copying(Copying),
-    /// The last writes run.
+    /// New writes are refused, and those already admitted are finishing.
     Quiescing,
-    /// The target receives and syncs them.
+    /// The target receives and syncs the last writes.
     Sealing,
     /// The writer has resigned, and the target is being elected.
     Electing,
@@ -104,7 +104,7 @@ impl Handover {
         matches!(self.stage, Stage::Electing)
     }
 
-    /// How far it has come. The outcome means nothing yet.
+    /// Reports the progress of the move. The `outcome` field is only a placeholder.
     pub(super) fn status(&self, now: Instant) -> MoveReport {
         MoveReport {
             id: MoveId(self.term),
@@ -127,7 +127,7 @@ impl Handover {
         now.saturating_since(self.quiesced_at.unwrap_or(now))
     }
 
-    /// Returns the outcome once it is over.
+    /// Advances the hand-over. Returns its outcome once it has ended.
     pub(super) fn drive(&mut self, cx: &mut Context, term: Option<&mut Term>) -> Option<Outcome> {
         if self.has_resigned() {
             return self.outcome_of_election(cx);
@@ -217,7 +217,8 @@ impl Handover {
         })
     }
 
-    /// Tells the log, and whoever asked for a move, how it went. Returns the report of a move.
+    /// Logs the outcome, and tells the client that asked for the move. Returns the report of a
+    /// move.
     pub(super) fn end(self, cx: &mut Context, outcome: Outcome) -> Option<MoveReport> {
         cx.domain_mut(self.scope).abort_handover();
         let report = self.to.is_permanent.then(|| MoveReport {

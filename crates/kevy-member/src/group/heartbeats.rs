@@ -9,7 +9,7 @@ use kevy_proto::election::Announcement;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long a member is left alone after a connection to it could not be made, or ended.
+/// The delay before reconnecting to a member after a connection failed or ended.
 const RECONNECT_AFTER: Duration = Duration::from_millis(200);
 /// How long a connection to a silent member is kept: the network may have forgotten it.
 const RENEW_AFTER: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ struct Peer {
 }
 
 impl Heartbeats {
-    /// No member is connected yet.
+    /// Creates the state with no member connected.
     pub fn new(membership: &Membership) -> Self {
         let peers = membership.members().iter().map(|member| Peer {
             address: format!("{}:{}", member.host, member.elect_port),
@@ -38,7 +38,8 @@ impl Heartbeats {
         Self(peers.collect())
     }
 
-    /// A heartbeat of `member` has come over `link`. If the link is new, the member is worth calling back at once.
+    /// A heartbeat of `member` has come over `link`. If the link is new, this member connects back
+    /// at once.
     pub fn note_heard(&mut self, links: &mut Links, link: LinkId, member: usize, now: Instant) {
         if links.set_role(link, Role::From(member)) && self.0[member].link.is_none() {
             self.0[member].since = now;
@@ -85,7 +86,8 @@ impl Heartbeats {
         }
     }
 
-    /// Sends what is due. A connection that does not take it loses it: the next heartbeat says it again.
+    /// Sends the heartbeats that are due. A congested connection is skipped, because the next
+    /// heartbeat repeats the state.
     pub fn send(
         &self,
         links: &mut Links,
@@ -105,7 +107,7 @@ impl Heartbeats {
         }
     }
 
-    /// When `group` or these connections are due.
+    /// When `group` or these connections next have to be driven.
     pub fn deadline(&self, group: &Group) -> Instant {
         let resting = group
             .peers()

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 /// The most bytes of entries that may be sent and not yet processed; one more frame of any length may follow.
 const WINDOW_BYTES: u64 = 4 * 1024 * 1024;
-/// What a frame of entries counts beside them, so that the window also bounds the number of frames.
+/// The fixed cost of a frame on top of its entries, so that the window also bounds the number of
+/// frames.
 const FRAME_COST_BYTES: u64 = 256;
 /// How many frames of a stream may wait to be processed.
 const INBOX_FRAMES: usize = 64 * 1024;
@@ -20,7 +21,7 @@ const OUTPUT_BYTES: usize = 64 * 1024;
 
 /// The longest frame of a stream, which may hold the largest transaction.
 const MAX_STREAM_FRAME_BYTES: u64 = 1 << 36;
-/// How often an idle stream shows that it is alive, within the time after which it is given up.
+/// How many keep-alives an idle stream sends within its timeout.
 const KEEPALIVES: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub(super) enum Role {
     To,
     /// The stream of a scope, at either end.
     Stream,
-    /// It is closed once its output is sent.
+    /// The connection is closed once its output is sent.
     Closing,
 }
 
@@ -47,20 +48,21 @@ struct Link {
     is_announced: bool,
     input: BytesMut,
     output: BytesMut,
-    /// Frames of a stream that wait to be processed, and what their entries count.
+    /// Frames of a stream that wait to be processed.
     inbox: VecDeque<Frame>,
     inbox_bytes: u64,
-    /// What was sent and not credited yet.
+    /// The bytes that were sent, and for which the peer has not returned credit yet.
     in_flight: u64,
     /// Frames that wait for credit. Senders ask for the window before each step, so these are the rest of one step, and
     /// the frames without entries behind it.
     held: VecDeque<Frame>,
-    /// What was processed and not credited yet.
+    /// The bytes that were processed, and for which the peer has not got credit yet.
     owed: u64,
     is_credit_due: bool,
     heard_at: Instant,
     credited_at: Instant,
-    /// Why it has ended. It stays until its user removes it, who may process the inbox first.
+    /// Why the connection has ended. It stays until its user removes it, who may process the inbox
+    /// first.
     fault: Option<String>,
 }
 
@@ -74,7 +76,7 @@ pub struct Links {
     /// Silence before this time does not count.
     excused_until: Instant,
     last_fault: Option<String>,
-    /// Who has last connected with the protocol of an earlier release.
+    /// The member that last connected with the protocol of an earlier release.
     outdated: Option<NodeId>,
     actions: VecDeque<Action>,
 }
@@ -144,7 +146,8 @@ impl Links {
         links.map(|(id, _)| *id).collect()
     }
 
-    /// A member has introduced itself. Its earlier connections for heartbeats are of no more use. False if it has a role already.
+    /// Sets the role of a connection whose member has introduced itself, and drops that member's
+    /// earlier heartbeat connections. Returns false if the connection already has a role.
     pub(super) fn set_role(&mut self, id: LinkId, role: Role) -> bool {
         let Some(link) = self
             .by_id
@@ -162,13 +165,13 @@ impl Links {
         true
     }
 
-    /// A connection that was asked for is there. False if it is not wanted any more.
+    /// Handles the completion of a connect. Returns false if the connection is no longer wanted.
     pub fn handle_connected(&mut self, id: LinkId) -> bool {
         let link = self.by_id.get_mut(&id).filter(|link| link.fault.is_none());
         link.map(|link| link.is_connected = true).is_some()
     }
 
-    /// Bytes have come.
+    /// Buffers the bytes that a connection has received.
     pub fn handle_bytes(&mut self, id: LinkId, bytes: &[u8], now: Instant) {
         let link = self.by_id.get_mut(&id);
         if let Some(link) = link.filter(|link| !matches!(link.role, Role::To | Role::Closing)) {
@@ -191,7 +194,8 @@ impl Links {
             self.outdated = Some(envelope.from);
         }
         polled.unwrap_or_else(|fault| {
-            // A member of another release connects again and again.
+            // A member of another release reconnects all the time, so a repeated fault is logged
+            // once.
             if self.last_fault.replace(fault.clone()).as_ref() != Some(&fault) {
                 tracing::warn!("Closing a connection between members: {fault}");
             }
@@ -200,7 +204,7 @@ impl Links {
         })
     }
 
-    /// The connection has ended, or is to end, for a reason that its user will ask for.
+    /// Ends a connection. The reason is kept for the user of a stream to read.
     pub fn fail(&mut self, id: LinkId, reason: String) {
         let Some(link) = self.by_id.get_mut(&id) else {
             return;
@@ -227,7 +231,8 @@ impl Links {
         self.by_id.get(&id)?.fault.as_deref()
     }
 
-    /// A stream's user is done with it. One that it has refused still sends the reason.
+    /// Closes a stream that is no longer used. A refused stream stays open until the reason is
+    /// sent.
     pub(super) fn release(&mut self, id: LinkId) {
         if self
             .by_id
@@ -271,7 +276,7 @@ impl Links {
         }
     }
 
-    /// Whether the connection is there, and its peer reads.
+    /// Whether the connection is established, and its peer reads.
     pub(super) fn is_draining(&self, id: LinkId) -> bool {
         let link = self.by_id.get(&id);
         link.is_some_and(|link| {
@@ -304,12 +309,13 @@ impl Links {
         self.pop(id)
     }
 
-    /// This member or another was busy with a slow command at `at`.
+    /// Keeps silence until `at` from timing connections out, because a member was busy with a slow
+    /// command.
     pub fn excuse_silence(&mut self, at: Instant) {
         self.excused_until = self.excused_until.max(at);
     }
 
-    /// Gives up silent connections, sends credit, and announces output. Last in a turn.
+    /// Closes silent connections, sends credit, and announces output. Call it last in a turn.
     pub fn drive(&mut self, down_after: Duration, now: Instant) {
         let mut silent = Vec::new();
         for (id, link) in self
@@ -345,7 +351,7 @@ impl Links {
         self.by_id.get(&id).map_or(&[], |link| &link.output)
     }
 
-    /// `count` bytes of that were sent.
+    /// Removes `count` sent bytes from the output of a connection.
     pub fn handle_sent(&mut self, id: LinkId, count: usize) {
         let Some(link) = self.by_id.get_mut(&id).filter(|link| link.fault.is_none()) else {
             return;
@@ -435,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_behind_one_that_fills_the_window_wait_for_credit_in_their_order() {
+    fn frames_after_a_full_window_wait_for_credit_and_keep_their_order() {
         let (mut links, now) = (Links::new(1), Instant::default());
         let (writer, follower) = (
             links.connect(String::new(), Role::Stream, now),

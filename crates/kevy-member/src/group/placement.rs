@@ -6,7 +6,7 @@ use kevy_proto::domain::{Contents, Copy, InSync, Placement, Position, Regions, R
 use kevy_proto::election::NodeId;
 use kevy_scope::{Handback, Mutation, ScopeIndex};
 
-/// The order in which members stand. Within each, the best copy stands first.
+/// The order in which members stand for election. Within each priority, the best copy stands first.
 #[derive(Clone, Copy)]
 enum Priority {
     /// An operator has run `SCOPE TAKEOVER` here.
@@ -15,7 +15,7 @@ enum Priority {
     Incumbent,
     /// A fallback, or a configured writer that follows it.
     Standby,
-    /// Either of these without a trusted copy. Writes would wait while it fetches one.
+    /// An incumbent or a standby without a trusted copy. Writes would wait while it fetches one.
     Uncertain,
 }
 

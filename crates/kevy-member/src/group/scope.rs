@@ -21,10 +21,10 @@ pub(super) struct Scope {
     pub(super) index: ScopeIndex,
     pub(super) intent: Intent,
     pub(super) follower: Follower,
-    /// From the first record of a term until its last.
+    /// The term in which this member writes, from its first record until its last.
     pub(super) term: Option<Term>,
     pub(super) handover: Option<Handover>,
-    /// While a winner fetches keys from here.
+    /// The stream to an election winner that fetches keys from this member.
     supply: Option<Subscriber>,
     /// The last term in which this member has waited as a fallback, and the last in which a client has asked it to write.
     stood_in: u64,
@@ -40,9 +40,9 @@ pub(super) struct Term {
     pub(super) changes: Changes,
     /// The member whose `maxmemory` has to hold the keys.
     pub(super) share: Option<NodeId>,
-    /// The first record is durable behind this flush.
+    /// The flush that makes the first record durable.
     flush: u64,
-    /// Once the term is lost: behind this barrier no thread has its lease.
+    /// Set when the term is lost: the barrier after which no thread relies on its lease.
     closing: Option<u64>,
     /// After an edit of `scopes`: where the scope goes next, and until when clients wait for that.
     pub(super) in_transit: Option<(NodeId, Instant)>,
@@ -51,13 +51,13 @@ pub(super) struct Term {
 /// Who may change the keys of a scope. The states follow each other in a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Changes {
-    /// Nobody does, and every change is a record.
+    /// Nobody changes the keys, and all earlier changes are logged as records.
     Stopped,
-    /// Clients, expiry and eviction do.
+    /// Clients, expiry and eviction change the keys.
     Allowed,
     /// The view refuses clients. Commands that it has admitted before may run until this barrier has passed.
     Quiescing(u64),
-    /// Nobody does, but the last commits may not be logged yet.
+    /// Nobody changes the keys, but the last commits may not be logged yet.
     Draining,
 }
 

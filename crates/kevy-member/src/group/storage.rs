@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Beyond [`MOST_COPIES_ASIDE`], files of unreplicated keys are kept while there are at most so many, of so many bytes in all.
+/// Beyond [`MOST_COPIES_ASIDE`], files of unreplicated keys are kept up to this number and this
+/// total size.
 const SMALL_FILES: (usize, u64) = (256, 16 * 1024 * 1024);
 
 #[derive(Debug, Default)]
@@ -46,12 +47,13 @@ impl Storage {
         self.done + self.jobs.len() as u64
     }
 
-    /// Asks for something that is repeated until it succeeds.
+    /// Queues a file action that is retried until it succeeds.
     pub(super) fn request(&mut self, file: &str, action: DiskAction) {
         self.add(file, vec![action], None);
     }
 
-    /// The same for a write and a sync. Returns a number for [`Storage::is_done`].
+    /// Queues a write and a sync, which are retried until they succeed. Returns a number for
+    /// [`Storage::is_done`].
     pub(super) fn write(&mut self, file: &str, offset: u64, bytes: Bytes) -> u64 {
         self.add(
             file,
@@ -96,7 +98,8 @@ impl Storage {
         file
     }
 
-    /// Records the size of such a file, and removes those beyond the bound. The oldest stays, as with `kevy.replaced.*`.
+    /// Records the size of a file of unreplicated keys, and removes those beyond the bound. The
+    /// oldest stays, as with `kevy.replaced.*`.
     pub(super) fn note_file(&mut self, file: SavedKeys) {
         self.last_number = self.last_number.max(file.number);
         match self

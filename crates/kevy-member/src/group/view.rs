@@ -8,7 +8,7 @@ use kevy_proto::election::NodeId;
 use kevy_scope::{Posture, Stance};
 
 impl Scope {
-    /// `before` is the posture in the last view.
+    /// How this member answers commands on the scope. `before` is the posture in the last view.
     pub(super) fn stance(&self, cx: &Context, before: Option<Posture>) -> Stance {
         let (holder, domain) = (self.holder(cx), cx.domain(self.index));
         let is_vacant = self.is_vacant(cx, holder);

@@ -82,7 +82,7 @@ fn crashes_never_leave_two_ids() {
 }
 
 #[test]
-fn an_upgrade_draws_the_id_after_its_last_member() {
+fn a_group_id_is_generated_only_after_the_last_member_is_upgraded() {
     let mut sites = new_group(1);
     assert!(sites[0].hear(2, &Announcement::default()));
     settle(&mut sites[..2]);

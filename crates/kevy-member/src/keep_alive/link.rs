@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// What such a connection begins with. As the length of an election frame it is invalid.
+/// The first bytes of a keep-alive connection. As the length of an election frame it is invalid.
 pub const KEEP_ALIVE_MAGIC: [u8; 4] = *b"\xffKA1";
 
-/// It only shows that the connection works.
+/// A ping that only shows that the connection works.
 const IDLE: u8 = 0;
-/// The sender is busy.
+/// A ping that is sent because the sender is busy.
 const BUSY: u8 = 1;
-/// The receiver is.
+/// A ping that is sent because the receiver is busy.
 const ANSWER: u8 = 2;
 
 /// How many idle pings are sent within the time after which a silent connection ends.
@@ -42,12 +42,12 @@ enum End {
         number: u64,
         pinged_at: Option<Instant>,
     },
-    /// From the member at this place, once that is known.
+    /// An accepted connection, with the index of its member once that is known.
     From(Option<usize>),
 }
 
 impl KeepAlives {
-    /// The connection to a member is made.
+    /// Creates the state of a connection that was made to `member`.
     pub fn connected(self: &Arc<Self>, member: usize, now: Instant) -> KeepAlive {
         let state = &mut *self.state.lock();
         state.last_link += 1;
@@ -156,7 +156,8 @@ impl KeepAlive {
         (now < self.heard_at + timing.down_after).then_some(wait)
     }
 
-    /// None if the peer is not a member in its present run, or breaks the protocol.
+    /// Answers the pings that have arrived. Returns `None` if the peer is not a member in its
+    /// present run, or breaks the protocol.
     fn echo(
         &mut self,
         state: &mut State,
@@ -257,7 +258,7 @@ mod tests {
             self.members[0].hold(leases, Quorum::of_table(0, 2), Some(at(5000)));
         }
 
-        /// The lease's end after so many seconds, in which member `busy` takes no turn.
+        /// Returns the end of the lease after `seconds`, in which member `busy` takes no turn.
         fn run(&mut self, busy: usize, seconds: u64) -> Instant {
             for now in (1000..=seconds * 1000).step_by(200).map(at) {
                 self.members[1 - busy].note_turn(0, now);
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn another_run_and_a_stopped_member_get_no_echo() {
+    fn pings_for_another_run_or_to_a_stopped_member_are_not_answered() {
         let (pair, mut out) = (Pair::new(), Vec::new());
         let [(mut to, mut from), _] = pair.links;
         to.step(&[], &mut out, || at(0));

@@ -14,15 +14,15 @@ use kevy_proto::time::Instant;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// After so many heartbeats without a turn, shard 0 counts as busy.
+/// After this many heartbeats without a turn, shard 0 counts as busy.
 const BUSY_AFTER_HEARTBEATS: u32 = 2;
-/// After so many times `down_after` without a turn, a shard counts as stuck: 30 s.
+/// After this many times `down_after` without a turn, a shard counts as stuck: 30 s.
 const STUCK_AFTER_DOWNS: u32 = 6;
 
 /// What the shards of a member share with its keep-alive connections.
 #[derive(Debug)]
 pub struct KeepAlives {
-    /// By shard.
+    /// The last turn of each shard.
     turns: Box<[Turn]>,
     /// Raised under the lock, before a connection reads the clock to record a contact. So whoever finds it unchanged after reading
     /// the clock has every contact from before that reading.
@@ -43,7 +43,7 @@ struct State {
     /// Names this run of the member. None before its start and after its stop.
     token: Option<u64>,
     is_yielding: bool,
-    /// In the order of the table; the own place is not used.
+    /// The state of each member, in the order of the table. This member's entry is unused.
     peers: Vec<Peer>,
     last_link: u64,
     accepted_links: usize,
@@ -54,13 +54,13 @@ struct State {
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// Its token, and when that was first heard.
+    /// The member's token, and when that was first heard.
     run: Option<(u64, Instant)>,
-    /// It was heard since the last attempt to connect.
+    /// The member was heard since the last attempt to connect.
     is_heard: bool,
     connect_at: Instant,
     link: Option<u64>,
-    /// Until then it wants pings, because it is busy.
+    /// Until this time the member wants pings, because it is busy.
     busy_until: Instant,
     contact: Contact,
 }
@@ -77,7 +77,8 @@ struct Held {
 }
 
 impl KeepAlives {
-    /// For a node with so many shards. Nothing happens before [`KeepAlives::start`].
+    /// Creates the state for a node with `shards` shards. Nothing happens before
+    /// [`KeepAlives::start`].
     pub fn new(shards: u16) -> Self {
         Self {
             turns: (0..shards).map(|_| Turn::default()).collect(),
@@ -161,7 +162,8 @@ impl KeepAlives {
             .collect()
     }
 
-    /// These are all leases of the member. To be called before shards are told of leases that end by `told`.
+    /// Records all leases of the member. Call it before shards are told of leases that end by
+    /// `told`.
     pub fn hold<'a>(
         &self,
         leases: impl Iterator<Item = ((usize, u64), &'a Lease)>,
@@ -183,7 +185,8 @@ impl KeepAlives {
         });
     }
 
-    /// When a lease ends of which a shard has last heard that it ends at `end`.
+    /// The end of a lease that a shard knows to last until `end`, with any extension by
+    /// keep-alives.
     pub fn lease_end(&self, end: Instant) -> Instant {
         let state = &mut *self.state.lock();
         let length = state.timing.lease;

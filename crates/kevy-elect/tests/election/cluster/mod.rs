@@ -1,5 +1,6 @@
-//! Members with an election, a clock, a disk and a copy of the data each. Whoever drives them decides what arrives, when, and whose
-//! clock says what; this carries out effects as an owner must, and finds out when something happened that must never happen.
+//! A simulated cluster. Each member has an election, a clock, a disk and a copy of the data. The
+//! test controls message delivery and the clocks. This module carries out the effects and checks
+//! the invariants.
 
 pub(crate) mod site;
 
@@ -12,7 +13,7 @@ use site::{Entry, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What the members are and do.
+/// The configuration of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) members: usize,
@@ -25,16 +26,16 @@ pub(crate) struct Options {
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub(crate) struct Cluster {
     pub(crate) sites: Vec<Site>,
-    /// Who voted for whom in which epoch, as far as it was said.
+    /// The votes that were sent, by voter and epoch.
     votes: BTreeMap<(usize, Epoch), (NodeId, Positions)>,
-    /// How far candidates said they were.
+    /// The rank that each candidate announced in each epoch.
     offers: BTreeMap<(NodeId, Epoch), Rank>,
     /// Who won which epoch.
     pub(crate) winners: BTreeMap<Epoch, usize>,
-    /// What clients were told is done: shard, offset, entry.
+    /// The acknowledged writes, as shard, offset and entry.
     pub(crate) acknowledged: BTreeSet<(u16, u64, Entry)>,
     next_value: u32,
-    /// What happened that must not.
+    /// The invariant that was violated, if any.
     pub(crate) violation: Option<&'static str>,
 }
 
@@ -102,7 +103,7 @@ impl Cluster {
         self.drain(index);
     }
 
-    /// What was not on disk is gone.
+    /// Crashes a member, which loses all that is not on its disk.
     pub(crate) fn crash(&mut self, index: usize) {
         self.sites[index].crash();
         for site in &mut self.sites {
@@ -111,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// The disk is gone as well. The member must be down.
+    /// Erases the disk of a member, which must be down.
     pub(crate) fn wipe(&mut self, index: usize, options: &Options) {
         let now = self.sites[index].now;
         let runs = self.sites[index].runs;
@@ -137,7 +138,7 @@ impl Cluster {
         self.drain(index);
     }
 
-    /// The ballot that was to be written is durable.
+    /// Completes the pending write of a member's ballot.
     pub(crate) fn persist(&mut self, index: usize) {
         let site = &mut self.sites[index];
         let Some(ballot) = site.persisting.take() else {
@@ -151,7 +152,7 @@ impl Cluster {
         self.drain(index);
     }
 
-    /// What a member says now.
+    /// Takes the messages that a member wants to send.
     pub(crate) fn messages(&mut self, index: usize) -> Vec<Envelope> {
         let mut messages = Vec::new();
         let site = &mut self.sites[index];
@@ -164,13 +165,13 @@ impl Cluster {
         messages
     }
 
-    /// A vote counts as given when it is said: a candidate's own with its offers.
+    /// Records the vote in a message. An offer counts as the candidate's vote for itself.
     pub(crate) fn note(&mut self, envelope: &Envelope) {
         let from = index_of(envelope.from);
         match &envelope.message {
             Message::Offer(offer) => {
                 let key = (envelope.from, offer.epoch);
-                // It grows while an elected member that catches up asks for more votes.
+                // The rank grows while an elected member that catches up asks for more votes.
                 let known = self.offers.entry(key).or_default();
                 *known = (*known).max(offer.positions.rank());
                 self.note_vote(from, offer.epoch, envelope.from, &offer.positions);
@@ -178,7 +179,7 @@ impl Cluster {
             Message::Accept(accept) => {
                 let key = (envelope.to, accept.epoch);
                 let voter = accept.positions.rank();
-                // Later it may repeat its vote when it follows the winner already.
+                // A member may repeat its vote when it follows the winner already.
                 let mut shards = accept.positions.shards().iter();
                 let fresh = shards.all(|shard| shard.epoch < accept.epoch);
                 let offered = self.offers.get(&key).copied().unwrap_or_default();
@@ -214,7 +215,8 @@ impl Cluster {
         }
     }
 
-    /// Writes open: whoever opens them must have all that a majority which voted for it had, and all that was acknowledged.
+    /// Checks that a member that opens writes has all acknowledged writes, and all entries of a
+    /// majority of its voters.
     pub(crate) fn note_opening(&mut self, index: usize, epoch: Epoch) {
         let own = self.sites[index].positions();
         let covered = self
@@ -235,7 +237,7 @@ impl Cluster {
         }
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that hold at all times.
     pub(crate) fn check(&mut self) {
         let may = |site: &&Site| {
             let election = site.election.as_ref();
@@ -259,7 +261,7 @@ impl Cluster {
         }
     }
 
-    /// The owner tells the election how far it is.
+    /// Reports a member's positions to its election.
     pub(crate) fn inform(&mut self, index: usize) {
         let site = &mut self.sites[index];
         let positions = site.positions();
@@ -287,7 +289,7 @@ impl Cluster {
         self.inform(follower);
     }
 
-    /// A primary tells clients what is replicated well enough.
+    /// Lets a primary acknowledge the writes that enough replicas have.
     pub(crate) fn acknowledge(&mut self, index: usize) {
         let site = &self.sites[index];
         let may = site.election.as_ref();
@@ -314,7 +316,7 @@ impl Cluster {
         self.check();
     }
 
-    /// An elected member fetches one of the things that it lacks from one who has it; or says that it is done.
+    /// Lets a winner fetch one missing shard from a holder, or report that it has caught up.
     pub(crate) fn catch_up(&mut self, index: usize, reachable: impl Fn(usize) -> bool) {
         let Some(missing) = self.sites[index].fetching.clone() else {
             return;

@@ -1,4 +1,4 @@
-//! One member: what its owner would keep.
+//! The state that the owner of an election keeps for one member.
 
 use super::{Cluster, index_of};
 use kevy_elect::{Effect, Election, Missing, Report};
@@ -25,30 +25,30 @@ pub(crate) struct Shard {
 /// One member.
 #[derive(Clone, Debug, Hash, PartialEq, Eq)]
 pub(crate) struct Site {
-    /// What its clock says.
+    /// The member's clock.
     pub(crate) now: Instant,
     /// None while it is down.
     pub(crate) election: Option<Election>,
     pub(crate) runs: u64,
     pub(crate) disk: Option<Ballot>,
-    /// What is being written.
+    /// The ballot that is being written.
     pub(crate) persisting: Option<Ballot>,
     pub(crate) shards: Vec<Shard>,
-    /// Whom it follows.
+    /// The primary that the member follows, and its epoch.
     pub(crate) following: Option<(usize, Epoch)>,
     /// The branch that it writes or serves as a primary.
     pub(crate) branch: Option<Epoch>,
     /// What replicas acknowledged in that branch: shard and replica, offset.
     pub(crate) acks: BTreeMap<(u16, usize), u64>,
-    /// What it was told to fetch.
+    /// What the election has told the member to fetch.
     pub(crate) fetching: Option<Vec<Missing>>,
     /// A handover is under way.
     pub(crate) quiesced: bool,
-    /// How often what happened.
+    /// Counts of the member's events.
     pub(crate) marks: Marks,
 }
 
-/// What happened to a member; takes no part in comparing states.
+/// Counts of a member's events. They are ignored when states are compared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks(pub(crate) BTreeMap<&'static str, u64>);
 
@@ -72,14 +72,16 @@ impl Shard {
         }
     }
 
-    /// Takes up to `count` entries of a primary; first drops what the primary does not have. Returns how far this is.
+    /// Takes up to `count` entries of a primary; first drops what the primary does not have.
+    /// Returns the offset reached.
     pub(super) fn follow(&mut self, source: &Self, epoch: Epoch, count: usize) -> u64 {
         let pairs = self.entries.iter().zip(&source.entries);
         let common = pairs.take_while(|(one, other)| one == other).count();
         if common < self.entries.len()
             || self.branch != epoch && count < source.entries.len() - common
         {
-            // Replaced by a snapshot, in one step: what it had stands until it has all that the primary has.
+            // A snapshot replaces the entries in one step, so the old ones stay until the new ones
+            // are complete.
             self.entries.clone_from(&source.entries);
         } else {
             let more = source.entries.iter().skip(common).take(count);
@@ -123,7 +125,7 @@ impl Site {
         Positions::new(shards.collect()).expect("some shards")
     }
 
-    /// The epoch in which it takes writes.
+    /// The epoch in which the member accepts writes.
     pub(super) fn writes_in(&self) -> Option<Epoch> {
         let election = self.election.as_ref()?;
         let primary = matches!(election.role(), kevy_elect::Role::Primary(_));
@@ -136,7 +138,7 @@ impl Site {
 }
 
 impl Cluster {
-    /// Does what an election wants done.
+    /// Carries out all pending effects of a member's election.
     pub(super) fn drain(&mut self, index: usize) {
         while let Some(effect) = self.next_effect(index) {
             self.carry_out(index, effect);

@@ -1,4 +1,4 @@
-//! Between winning and writing.
+//! Tests of the catch-up between winning an election and accepting writes.
 
 use super::table::Table;
 use crate::cluster::id;
@@ -42,7 +42,7 @@ fn what_the_quorum_has_is_fetched_before_writes_open() {
 }
 
 #[test]
-fn a_holder_that_dies_is_replaced_by_another() {
+fn a_winner_fetches_from_another_voter_if_its_source_dies() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -57,7 +57,7 @@ fn a_holder_that_dies_is_replaced_by_another() {
 }
 
 #[test]
-fn without_what_a_majority_had_the_primacy_is_given_up() {
+fn a_winner_resigns_if_it_cannot_fetch_what_a_majority_had() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -76,7 +76,7 @@ fn without_what_a_majority_had_the_primacy_is_given_up() {
 }
 
 #[test]
-fn unacknowledged_entries_of_a_dead_voter_do_not_hold_up_for_ever() {
+fn unacknowledged_entries_of_a_dead_voter_do_not_block_the_election() {
     let mut table = Table::settled(5, 1);
     // One entry reaches e alone: it is not acknowledged.
     table.stalled.extend([(1, 0), (2, 0), (3, 0)]);
@@ -117,7 +117,7 @@ fn a_deposed_primary_follows_and_discards_what_was_never_acknowledged() {
 }
 
 #[test]
-fn an_early_voter_acknowledges_nothing_of_the_old_epoch() {
+fn a_member_in_a_newer_epoch_acknowledges_nothing_of_the_old_one() {
     let mut table = Table::settled(5, 1);
     // c does not hear a, and takes a higher epoch from somebody who stood in vain.
     table.cut.extend([(0, 2), (2, 0)]);
@@ -139,7 +139,7 @@ fn an_early_voter_acknowledges_nothing_of_the_old_epoch() {
     );
 }
 
-/// The shards of a member hold a mixture from where they are now; or they are whole again.
+/// Marks the shards of a member as an inconsistent mix of copies, or as consistent again.
 fn mix(table: &mut Table, member: usize, is_mixed: bool) {
     let site = &mut table.cluster.sites[member];
     let before = is_mixed.then(|| site.positions());
@@ -148,20 +148,20 @@ fn mix(table: &mut Table, member: usize, is_mixed: bool) {
 }
 
 #[test]
-fn a_mixture_is_not_elected_and_votes_for_who_has_all_that_it_had() {
+fn a_member_with_a_mixed_copy_is_not_elected_but_votes_for_an_up_to_date_one() {
     let mut table = Table::settled(3, 2);
     table.cluster.write(0, 0);
     table.pass(500);
-    // By its name it would be the next.
+    // By the order of names, b would be elected next.
     mix(&mut table, 1, true);
     table.cluster.crash(0);
     table.until(8_000, |table| table.primary() == Some(2));
 }
 
 #[test]
-fn nothing_is_fetched_from_a_mixture() {
+fn nothing_is_fetched_from_a_member_with_a_mixed_copy() {
     let mut table = Table::settled(3, 2);
-    // c is further in all, and lacks a write that b has acknowledged.
+    // c has more entries in total, and lacks a write that b has acknowledged.
     table.stalled.extend([(1, 1), (2, 0)]);
     for shard in [0, 1, 1] {
         table.cluster.write(0, shard);

@@ -1,4 +1,4 @@
-//! A primary gives its place to another.
+//! Tests of the hand-over from a primary to another member.
 
 use super::table::Table;
 use crate::cluster::id;
@@ -8,7 +8,7 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(10);
 
 #[test]
-fn the_target_is_primary_at_once() {
+fn the_target_of_a_handover_becomes_primary_at_once() {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
     table.pass(500);
@@ -38,7 +38,7 @@ fn a_target_that_does_not_catch_up_changes_nothing() {
 }
 
 #[test]
-fn a_handover_can_be_taken_back_until_the_epoch_is_given_up() {
+fn a_handover_can_be_aborted_until_the_primary_resigns() {
     let mut table = Table::settled(3, 1);
     table.stalled.insert((2, 0));
     table.cluster.write(0, 0);
@@ -59,7 +59,7 @@ fn a_handover_can_be_taken_back_until_the_epoch_is_given_up() {
 fn a_target_that_dies_is_replaced_by_whoever_is_furthest() {
     let mut table = Table::settled(3, 1);
     table.pass(500);
-    // It has everything, and hears nothing of its luck.
+    // The target has all writes, but never hears of the hand-over.
     table.cut.insert((0, 2));
     table.cluster.hand_over(0, 2, LONG);
     table.cluster.crash(2);
@@ -105,7 +105,7 @@ fn members_that_have_just_started_take_part_in_a_handover() {
 }
 
 #[test]
-fn a_silent_follower_is_no_successor() {
+fn a_silent_follower_is_not_chosen_as_successor() {
     let mut table = Table::settled(3, 1);
     table.isolate(2);
     let since = table.now(0);

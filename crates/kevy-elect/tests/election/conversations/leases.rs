@@ -39,7 +39,7 @@ fn the_lease_counts_from_when_the_round_was_sent() {
 #[test]
 fn nobody_is_elected_while_the_old_lease_may_last() {
     let mut table = Table::settled(3, 1);
-    // What a says is heard no more; what others say reaches it.
+    // The messages from a are lost, while those to a still arrive.
     table.cut.extend([(0, 1), (0, 2)]);
     let fenced = table.until(5_000, |table| table.primary().is_none());
     assert!((3_800..=4_000).contains(&fenced), "{fenced}");
@@ -48,9 +48,9 @@ fn nobody_is_elected_while_the_old_lease_may_last() {
     assert!(elected >= 900, "{elected}");
 }
 
-/// Connections are made anew by who speaks, and a member that is heard need not hear.
+/// Each direction has its own connection, so one can fail while the other works.
 #[test]
-fn who_is_heard_and_does_not_hear_is_known() {
+fn a_one_way_loss_of_messages_is_detected() {
     let mut table = Table::settled(3, 1);
     table.pass(1_000);
     let hears = |table: &Table| {
@@ -68,7 +68,7 @@ fn who_is_heard_and_does_not_hear_is_known() {
 }
 
 #[test]
-fn a_member_that_starts_is_bound_by_what_it_has_forgotten() {
+fn a_restarted_member_waits_out_the_promises_it_may_have_forgotten() {
     let mut table = Table::settled(5, 1);
     // d and e have heard a just now. They restart, and cannot hear it any more; b and c never could for a while.
     table.isolate(0);
@@ -152,7 +152,7 @@ fn a_fenced_primary_is_unfenced_if_nobody_was_elected() {
 }
 
 #[test]
-fn one_way_deafness_deposes_nobody() {
+fn a_follower_that_cannot_hear_the_primary_does_not_depose_it() {
     let mut table = Table::settled(3, 1);
     // c hears nothing of a, b does.
     table.cut.insert((0, 2));

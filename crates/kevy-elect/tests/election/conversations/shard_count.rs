@@ -29,7 +29,7 @@ fn announce(table: &mut Table, shards: usize, offset: u64) -> Option<u16> {
 }
 
 #[test]
-fn a_member_of_another_count_deposes_nobody() {
+fn a_member_with_another_shard_count_deposes_nobody() {
     let mut table = Table::settled(3, 2);
     table.pass(500);
     assert_eq!(announce(&mut table, 3, 100), None);
@@ -41,7 +41,7 @@ fn a_member_of_another_count_deposes_nobody() {
 }
 
 #[test]
-fn an_empty_member_adopts_the_count_of_the_data_or_else_the_smallest() {
+fn an_empty_member_adopts_the_shard_count_of_the_data_or_else_the_smallest() {
     let mut table = Table::new(3, 2);
     table.pass(2_000);
     assert_eq!(announce(&mut table, 3, 0), None);

@@ -13,13 +13,13 @@ const STEP: Duration = Duration::from_millis(50);
 pub(crate) struct Table {
     pub(crate) cluster: Cluster,
     pub(crate) options: Options,
-    /// From whom to whom nothing comes through.
+    /// The links that drop all messages, as sender and receiver.
     pub(crate) cut: BTreeSet<(usize, usize)>,
-    /// Whose copies do not flow, of which shard.
+    /// The members and shards whose replication is stalled.
     pub(crate) stalled: BTreeSet<(usize, u16)>,
     /// Whether elected members fetch.
     pub(crate) fetches: bool,
-    /// All that was said since this was emptied.
+    /// All messages sent since this list was cleared.
     pub(crate) said: Vec<Envelope>,
 }
 
@@ -60,14 +60,15 @@ impl Table {
         self.cluster.sites[member].now
     }
 
-    /// Time passes; what is said arrives, what is copied is acknowledged.
+    /// Advances time, while messages are delivered and entries replicated.
     pub(crate) fn pass(&mut self, millis: u64) {
         for _ in 0..millis / STEP.as_millis() as u64 {
             self.step();
         }
     }
 
-    /// Passes until `holds`, for so long at most. Returns how long it took, in milliseconds.
+    /// Advances time until `holds`, by at most `most` milliseconds. Returns how long it took, in
+    /// milliseconds.
     pub(crate) fn until(&mut self, most: u64, holds: impl Fn(&Self) -> bool) -> u64 {
         let mut passed = 0;
         while !holds(self) {
@@ -100,7 +101,7 @@ impl Table {
         assert_eq!(self.cluster.violation, None);
     }
 
-    /// Whether the connection to whom a member follows works both ways.
+    /// Whether the connection between a member and its primary works both ways.
     fn streams(&self, member: usize) -> bool {
         let following = self.cluster.sites[member].following;
         following.is_some_and(|(primary, _)| {
@@ -108,7 +109,7 @@ impl Table {
         })
     }
 
-    /// Delivers until nobody has anything to say.
+    /// Delivers messages until none is left.
     pub(crate) fn exchange(&mut self) {
         loop {
             let mut said = Vec::new();
@@ -134,7 +135,7 @@ impl Table {
         }
     }
 
-    /// Nothing comes from or to a member any more.
+    /// Cuts all links from and to a member.
     pub(crate) fn isolate(&mut self, member: usize) {
         for other in 0..self.options.members {
             self.cut.extend([(member, other), (other, member)]);

@@ -68,7 +68,7 @@ fn a_new_cluster_has_one_primary() {
 }
 
 #[test]
-fn a_vote_is_durable_before_it_is_said() {
+fn a_vote_is_durable_before_it_is_sent() {
     let mut table = free();
     let envelope = offer(&table, 2, 1, 2, 9);
     table.cluster.deliver(&envelope);
@@ -84,7 +84,7 @@ fn a_vote_is_durable_before_it_is_said() {
 }
 
 #[test]
-fn one_vote_in_an_epoch_over_restarts() {
+fn a_member_votes_once_per_epoch_even_across_restarts() {
     let mut table = free();
     let first = offer(&table, 2, 1, 2, 9);
     assert!(matches!(answer(&mut table, &first), Message::Accept(_)));
@@ -106,7 +106,7 @@ fn one_vote_in_an_epoch_over_restarts() {
 }
 
 #[test]
-fn who_lost_the_ballot_says_nothing_that_binds_before_it_learned_the_epoch() {
+fn a_member_without_its_ballot_does_not_vote_until_it_learns_the_epoch() {
     let mut table = Table::settled(3, 1);
     table.cluster.crash(1);
     table.cluster.wipe(1, &table.options);
@@ -201,7 +201,7 @@ fn no_vote_for_a_candidate_that_is_behind() {
 }
 
 #[test]
-fn what_arrives_while_the_ballot_is_written_counts() {
+fn entries_that_arrive_while_the_ballot_is_written_count_against_the_candidate() {
     let mut table = free();
     let equal = offer(&table, 2, 1, 2, 1);
     table.cluster.deliver(&equal);
@@ -211,7 +211,7 @@ fn what_arrives_while_the_ballot_is_written_counts() {
     table.cluster.persist(1);
     let said = table.cluster.messages(1);
     assert_eq!(refusal(&said[0].message), Some((Refusal::Behind, Epoch(2))));
-    // Its ballot names the candidate: that does not give the vote to who asks again.
+    // The ballot names the candidate, but a repeated request is still refused.
     assert_eq!(
         refusal(&answer(&mut table, &equal)),
         Some((Refusal::Behind, Epoch(2)))
@@ -252,7 +252,7 @@ fn a_dead_primary_is_replaced_soon() {
 }
 
 #[test]
-fn somebody_stands_if_the_best_is_not_heard() {
+fn another_member_stands_if_the_best_candidate_is_not_heard() {
     let mut table = Table::settled(5, 1);
     table.cluster.write(0, 0);
     table.stalled.extend([(2, 0), (3, 0), (4, 0)]);
@@ -266,7 +266,7 @@ fn somebody_stands_if_the_best_is_not_heard() {
 }
 
 #[test]
-fn a_quorum_is_of_the_table() {
+fn a_quorum_counts_all_configured_members() {
     let mut table = Table::settled(5, 1);
     for member in [0, 1, 2] {
         table.cluster.crash(member);
@@ -359,7 +359,7 @@ fn everybody_names_the_same_primary_after_healing() {
 }
 
 #[test]
-fn what_waits_is_bounded() {
+fn pending_output_of_an_election_is_bounded() {
     let mut table = Table::settled(3, 1);
     let now = table.now(1);
     let mut election = Election::new(
@@ -410,7 +410,7 @@ fn strangers_and_other_tables_are_ignored() {
 }
 
 #[test]
-fn an_epoch_at_its_end_is_survived() {
+fn the_maximum_epoch_does_not_overflow() {
     let table = Table::settled(3, 1);
     let memory = Memory::Ballot(Ballot {
         epoch: Epoch(u64::MAX),
@@ -426,7 +426,7 @@ fn an_epoch_at_its_end_is_survived() {
     assert_eq!(election.role(), &Role::Follower(None));
 }
 
-/// They stood at one moment, split the votes, and left the same to their own voters, for ever.
+/// Regression: the voters all stood at once and split the vote, and this repeated for ever.
 #[test]
 fn the_voters_of_a_failed_candidacy_stand_one_after_the_other() {
     let mut table = Table::settled(5, 1);

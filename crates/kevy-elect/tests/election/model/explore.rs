@@ -7,13 +7,13 @@ use kevy_elect::group::Domain;
 use kevy_proto::domain::RoleName;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-/// No scene has as many states.
+/// A limit on the number of states, which no scene reaches.
 const MAX_STATES: usize = 400_000;
-/// One in so many states is also healed, and must then recover within so many ticks.
+/// One in this many states is also healed, and must then recover in time.
 const HEAL_ONE_IN: usize = 499;
 const RECOVERY_TICKS: u32 = 16;
 
-/// What may still happen.
+/// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Bounds {
     /// How far each clock may go.
@@ -22,11 +22,11 @@ pub(super) struct Bounds {
     pub(super) has_skew: bool,
     /// How many heartbeats may arrive. All others are lost.
     pub(super) arrivals: u8,
-    /// How many may be delayed, and so reordered and repeated.
+    /// How many heartbeats may be delayed, and so reordered and repeated.
     pub(super) delays: u8,
     pub(super) restarts: u8,
     pub(super) writes: u8,
-    /// How many changes of the in-sync set.
+    /// How many changes of the in-sync set may be proposed.
     pub(super) proposals: u8,
     pub(super) handovers: u8,
 }
@@ -50,7 +50,7 @@ pub(super) enum Step {
 pub(super) struct Found {
     pub(super) states: usize,
     pub(super) violation: Option<Violation>,
-    /// The steps that led to it.
+    /// The steps that led to the violation.
     pub(super) story: Vec<Step>,
     /// The members that could acknowledge writes in some state.
     pub(super) writers: BTreeSet<usize>,

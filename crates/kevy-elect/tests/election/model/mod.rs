@@ -1,5 +1,6 @@
-//! Every order of everything, within bounds. The network loses, repeats and reorders heartbeats, clocks run apart by up to a tick,
-//! disks take their time, and members restart. Each scene begins where something can go wrong.
+//! A model checker that tries every order of events, within bounds. The network loses, repeats and
+//! reorders heartbeats, clocks run apart by up to a tick, disks take their time, and members
+//! restart. Each scene begins where something can go wrong.
 //!
 //! Safety is checked in every state. Recovery is checked from a sample of the states.
 
@@ -30,7 +31,7 @@ fn no_reachable_state_breaks_an_invariant() {
 
 /// No member can tell an old image of its disk from a long downtime. These are the two cases in which nobody else can tell it either.
 #[test]
-fn an_old_disk_does_harm_in_a_majority_that_knows_nothing_newer() {
+fn a_restored_disk_breaks_safety_if_the_majority_knows_nothing_newer() {
     for (scene, harm) in LIMITS {
         assert_eq!(
             scene.explore(Mutation::None, false).violation,
@@ -41,7 +42,8 @@ fn an_old_disk_does_harm_in_a_majority_that_knows_nothing_newer() {
     }
 }
 
-/// Those that need an edited table are in `tables`.
+/// Each mutation, its scene and the expected violation. Mutations that need an edited table are in
+/// `tables`.
 const MUTANTS: &[(Mutation, &str, Violation)] = &[
     (Mutation::PersistAfterAnswer, "crashes", Violation::TwoVotes),
     (Mutation::CountOldVotes, "votes", Violation::NoMajority),

@@ -128,7 +128,7 @@ fn all_are_free(world: &mut World) {
     wait(world, &"abcde"[world.members()]);
 }
 
-/// Its vote is not stored yet.
+/// Member a becomes a candidate, and has not stored its vote yet.
 fn a_stands(world: &mut World) {
     all_are_free(world);
     world.hear(B, A);

@@ -77,9 +77,9 @@ pub(super) struct Site {
     priority: Option<u8>,
     /// For a writer: how many records each member has acknowledged.
     pub(super) acks: Vec<usize>,
-    /// What it would send to each member now.
+    /// The heartbeat that this member would send to each other one now.
     pub(super) outbox: Vec<Option<Shared<Heartbeat>>>,
-    /// It has opened a term although a member that is up had reported a better copy.
+    /// The member has opened a term although a member that is up had reported a better copy.
     pub(super) has_passed_better: bool,
 }
 

@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// Everything passes over `links` until nothing changes.
+    /// Exchanges heartbeats and records over `links` until nothing changes.
     pub(super) fn exchange(&mut self, links: &str) {
         let mut before = None;
         while before.replace(fingerprint(self)) != before && self.violation.is_none() {

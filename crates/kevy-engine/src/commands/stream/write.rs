@@ -247,7 +247,7 @@ impl Options {
                 return Err(ErrorReply::Syntax);
             }
         }
-        // A limit of 0 is no limit, and then this is what is missing.
+        // `LIMIT 0` counts as no limit, so the error is then the missing strategy.
         parser.trim_of_xtrim()
     }
 }

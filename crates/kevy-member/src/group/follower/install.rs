@@ -21,8 +21,8 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Now;
 use kevy_scope::ScopeIndex;
 
-/// The log is synced after so many bytes, and the install waits if the sync before is not done. Long syncs would hold up the
-/// replies of other scopes.
+/// The log is synced after this many bytes, and the install waits if the sync before is not done.
+/// Long syncs would hold up the replies of other scopes.
 const SYNC_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) struct Install {
     selection: Selection,
     input: Input,
     phase: Phase,
-    /// Behind this barrier no command reads the keys.
+    /// Once this barrier has passed, no command reads the keys.
     barrier: u64,
     resync: Resync,
     /// The entries to apply next, and whether they rebuild keys.
@@ -54,7 +54,7 @@ enum Phase {
     Applying,
     /// The remaining old keys are deleted. Then the region has these contents.
     Finishing(Contents),
-    /// The new contents are durable behind the last flush.
+    /// The install waits for the last flush, which makes the new contents durable.
     Flushing,
 }
 
@@ -83,7 +83,7 @@ impl Install {
         }
     }
 
-    /// For a member that has no copy to keep.
+    /// An install straight from the connection, for a member that has no old copy to protect.
     pub(super) fn from_link(
         cx: &mut Context,
         scope: ScopeIndex,
@@ -172,7 +172,8 @@ impl Install {
         (self.phase, self.next) = (Phase::Finishing(contents), None);
     }
 
-    /// The keys are of no use. They are deleted like any that the sender lacks, which saves the unreplicated ones.
+    /// Abandons a failed full sync, whose keys are of no use. They are deleted like any that the
+    /// sender lacks, which saves the unreplicated ones.
     fn fail(&mut self, cx: &Context, reason: &str) {
         tracing::error!(
             "The full sync of scope '{}' has failed: {reason}",
@@ -242,7 +243,7 @@ impl Install {
             && (self.next.is_some() || !self.resync.takes_frames())
     }
 
-    /// One step, if it [has work](Self::has_work). The caller commits.
+    /// Takes one step, if the install [has work](Self::has_work). The caller commits.
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
         if self.unsynced_bytes >= SYNC_BYTES {
             (self.flush, self.unsynced_bytes) = (cx.flushes.request(Durability::Forced), 0);

@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 pub(super) enum LostKeys {
     #[default]
     None,
-    /// Those of the records between the fork and this offset. The backlog bounds them.
+    /// The keys of the records between the fork and this offset. The backlog bounds them.
     Listed(BTreeSet<Name>, u64),
-    /// The records are not known, or one is a flush or a swap, so any key that differs.
+    /// Any key that differs, because the records are unknown or include a flush or a swap.
     Any,
 }
 

@@ -26,11 +26,11 @@ const BACKOFF_BEATS: u32 = 4;
 pub(super) struct Follower {
     scope: ScopeIndex,
     session: Option<Session>,
-    /// It outlives its session if its frames are in a spool.
+    /// The install under way. It outlives its session if its frames are in a spool.
     install: Option<Install>,
     /// The upstream that was tried last, and when it may be tried again.
     backoff: Option<(Upstream, Backoff, Instant)>,
-    /// When the copy last had everything, and a position that the writer had at a later time.
+    /// When the copy last had all of the writer's records.
     current_at: Option<Instant>,
     mark: Option<(Position, Instant)>,
     /// Why the last session failed. A reason that repeats is logged once.
@@ -38,13 +38,13 @@ pub(super) struct Follower {
     saved: Vec<SavedKeys>,
 }
 
-/// Where keys come from.
+/// The member from which a follower replicates.
 #[derive(Clone, Debug, PartialEq)]
 struct Upstream {
     member: usize,
     term: u64,
     purpose: Purpose,
-    /// `None` for the whole scope.
+    /// The keys to fetch, or `None` for the whole scope.
     region: Option<Regions<bool>>,
 }
 
@@ -106,12 +106,12 @@ impl Follower {
         self.install.is_some() || (self.is_connected() && !self.is_streaming())
     }
 
-    /// Keys and bytes of that full sync.
+    /// The number of keys and bytes that the current full sync has loaded.
     pub(super) fn loaded(&self) -> Option<(u64, u64)> {
         self.install.as_ref().map(Install::loaded)
     }
 
-    /// What resyncs have saved in this run.
+    /// The files of unreplicated keys that resyncs have saved in this run.
     pub(super) fn saved(&self) -> &[SavedKeys] {
         &self.saved
     }
@@ -156,7 +156,7 @@ impl Follower {
         }
     }
 
-    /// The writer's heartbeats tell where its stream ends.
+    /// Updates the staleness of the copy from the stream end in the writer's heartbeats.
     fn note_staleness(&mut self, cx: &mut Context) {
         let before = (self.is_stale(cx), self.has_been_current());
         let writer = self
@@ -244,7 +244,7 @@ impl Follower {
         }
     }
 
-    /// One step, if it [has work](Self::has_work).
+    /// Takes one step, if the follower [has work](Self::has_work).
     pub(super) fn work(&mut self, cx: &mut Context, host: &mut dyn Host, now: Now) {
         if let Some(install) = &mut self.install {
             install.work(cx, host, now);

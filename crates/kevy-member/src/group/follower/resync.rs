@@ -21,14 +21,14 @@ use std::collections::BTreeSet;
 
 /// How much of a large value is gathered for one write and sync of the file.
 const LARGE_WRITE_BYTES: usize = 1024 * 1024;
-/// Up to so many pieces a value is compared and saved at once. It is more than one, because the writer may send a value whole
-/// that takes more memory here.
+/// A value of up to this many pieces is compared and saved at once. It is more than one, because
+/// the writer may send a value whole that takes more memory here.
 const SMALL_PIECES: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Resync {
     scope: ScopeIndex,
-    /// Where the listing goes on, until it is done.
+    /// The cursor of the walk that lists the old keys. `None` once the walk is done.
     listing: Option<Cursor>,
     /// The keys that were here, and that the writer has not mentioned yet.
     old: BTreeSet<Name>,
@@ -36,7 +36,8 @@ pub(super) struct Resync {
     is_finished: bool,
     lost: LostKeys,
     saved: Option<SavedKeys>,
-    /// The write of the file that covers the next frame, or the next so many keys to delete.
+    /// The pending write of the file, and how many keys to delete it covers. Before the deletions,
+    /// it covers the next frame.
     saving: Option<(u64, usize)>,
     large: Option<Box<LargeDump>>,
     comparison: Option<Comparison>,
@@ -46,17 +47,18 @@ pub(super) struct Resync {
 #[derive(Debug)]
 struct LargeDump {
     transfer: Transfer,
-    /// What is not written yet.
+    /// The bytes that are not written to the file yet.
     bytes: BytesMut,
     digest: TransferDigest,
-    /// Where it begins in the file.
+    /// Where the value begins in the file.
     offset: u64,
     is_complete: bool,
     /// The writer's pieces of this key come next.
     is_compared: bool,
 }
 
-/// The last value in the file, and the writer's pieces so far.
+/// Digests of the last value in the file and of the writer's pieces so far, to find out whether
+/// they are equal.
 #[derive(Debug)]
 struct Comparison {
     offset: u64,
@@ -79,12 +81,12 @@ impl Resync {
         }
     }
 
-    /// The writer has no other keys.
+    /// Notes that the writer has sent all of its keys.
     pub(super) fn finish(&mut self) {
         self.is_finished = true;
     }
 
-    /// Whether it takes the writer's frames now. Otherwise it needs a [`Resync::step`].
+    /// Whether the resync takes the writer's frames now. Otherwise it needs a [`Resync::step`].
     pub(super) fn takes_frames(&self) -> bool {
         self.listing.is_none() && self.large.is_none() && !self.is_finished
     }
@@ -285,7 +287,7 @@ impl Resync {
         }
     }
 
-    /// Takes back what the file has from `offset` on.
+    /// Truncates the file at `offset`, or removes it if `offset` is 0.
     fn cut(&mut self, cx: &mut Context, offset: u64) {
         if let Some(saved) = self.saved.take_if(|_| offset == 0) {
             cx.storage.remove_file(&saved);
@@ -308,7 +310,7 @@ impl Resync {
     ) -> Result<(), String> {
         for requests in entries_of(entries) {
             if self.old.is_empty() {
-                // Nothing is in the way.
+                // No old key has to be removed first.
             } else if are_keys {
                 let key = first_key(&requests);
                 let is_old = self.old.remove(&key);
@@ -333,7 +335,7 @@ impl Resync {
         Ok(())
     }
 
-    /// Returns whether there was anything to write.
+    /// Writes `dump` to the file. Returns whether there was anything to write.
     fn save(&mut self, cx: &mut Context, dump: Dump, covered: usize, now: Now) -> bool {
         if dump.keys == 0 {
             return false;

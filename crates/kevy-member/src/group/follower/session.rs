@@ -29,9 +29,10 @@ pub(super) struct Session {
     selection: Selection,
     link: LinkId,
     phase: Phase,
-    /// The offsets that are acknowledged behind a flush. The sender's window bounds them.
+    /// The offsets to acknowledge, each once its flush is done. The sender's window bounds their
+    /// number.
     unflushed: VecDeque<(u64, u64)>,
-    /// The position that is durable behind a flush.
+    /// A flush, and the position that is durable once it is done.
     unsynced: Option<(u64, Position)>,
     applied: Option<u64>,
     sent_ack: Option<(u64, u64)>,
@@ -365,7 +366,7 @@ impl Session {
         )
     }
 
-    /// One step, if it [has work](Self::has_work). The caller commits.
+    /// Takes one step, if the session [has work](Self::has_work). The caller commits.
     pub(super) fn work(
         &mut self,
         cx: &mut Context,

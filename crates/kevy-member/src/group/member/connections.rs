@@ -1,4 +1,4 @@
-//! What comes over the connections between members.
+//! Handles the frames that arrive from other members.
 
 use super::Member;
 use crate::LinkId;
@@ -13,13 +13,13 @@ impl Member {
         &self.cx.links
     }
 
-    /// The same, to report one that has begun or ended.
+    /// The connections, for the host to report that one has opened or closed.
     pub fn links_mut(&mut self) -> &mut Links {
         self.cx.has_news = true;
         &mut self.cx.links
     }
 
-    /// Bytes have come.
+    /// Handles the bytes that a connection has received.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         self.set_now(now);
         self.cx.links.handle_bytes(link, bytes, now);

@@ -68,7 +68,7 @@ impl Member {
         self.hand_back();
     }
 
-    /// Ends a turn in which the elections have run.
+    /// Stores and publishes the results of the elections, at the end of a turn.
     pub(super) fn announce(&mut self) {
         self.report_copies();
         self.save();
@@ -157,7 +157,8 @@ impl Member {
             healthy().any(|index| cx.is_candidate(scope.index, index))
                 && healthy().any(|index| cx.domain(scope.index).awaits(&peers.id(index)))
         };
-        // One round tells the others, who then test their disks.
+        // One more round of heartbeats goes out first, so that the others learn of the fault and
+        // test their own disks.
         let is_sick = peers.is_sick(peers.own());
         let was_sick = std::mem::replace(&mut self.was_sick, is_sick);
         let is_yielding = was_sick
@@ -177,7 +178,8 @@ impl Member {
         self.is_yielding = is_yielding;
     }
 
-    /// Goes on with a change of members. This member is ready once it has stored what a majority knows, and all writers stay.
+    /// Advances a membership change. This member is ready once it has stored what a majority knows,
+    /// and all writers stay.
     fn drive_members(&mut self) {
         let (cx, peers) = (&self.cx, self.cx.peers());
         if !cx.identity.is_due(cx.now) {

@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 #[derive(Debug)]
 pub(super) struct Files {
     state_file: SmallFile,
-    /// What that file holds or is to hold next, and what is being written to it.
+    /// The state that the file holds, or is to hold next.
     wanted: Option<State>,
     writing: Option<State>,
     under_way: Option<Operation>,
@@ -99,7 +99,7 @@ impl Member {
         Some(operation)
     }
 
-    /// It has ended.
+    /// Handles the result of the file operation.
     pub fn handle_disk(&mut self, result: &DiskResult, now: Instant) {
         self.set_now(now);
         self.cx.has_news = true;

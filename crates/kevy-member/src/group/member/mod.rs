@@ -1,4 +1,4 @@
-//! The machine: it passes what happens to its parts.
+//! The state machine of a member, which dispatches events to its components.
 
 mod connections;
 mod elections;
@@ -23,7 +23,8 @@ use start::Survey;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How often a turn goes round while its parts have news for each other. The rest waits for the next turn.
+/// The maximum number of passes over the components in one turn. Remaining events wait for the next
+/// turn.
 const PASSES_PER_TURN: usize = 8;
 
 /// One member of a group with scopes.
@@ -31,14 +32,14 @@ const PASSES_PER_TURN: usize = 8;
 pub struct Member {
     cx: Context,
     phase: Phase,
-    /// In the order of the table.
+    /// The state of each scope, in the order of the table.
     scopes: Vec<Scope>,
     heartbeats: Heartbeats,
     discovery: Discovery,
-    /// If the host has them; and how many of their changes were taken.
+    /// The host's keep-alives, if it has any, and the count of their changes that were handled.
     keep_alives: Option<(Arc<KeepAlives>, u64)>,
     files: Files,
-    /// The last that was published.
+    /// The view that was published last.
     view: Option<View>,
     /// When the elections are due even without news.
     elections_at: Instant,
@@ -52,7 +53,7 @@ pub struct Member {
     /// The other member whose directory this one was started on, until it has caught up.
     directory_of: Option<NodeId>,
     was_sick: bool,
-    /// It sends no heartbeats, so that members with healthy disks take over.
+    /// This member sends no heartbeats, so that members with healthy disks take over.
     is_yielding: bool,
 }
 
@@ -61,7 +62,8 @@ enum Phase {
     /// `scopes.meta` is being read.
     Reading(Recovered),
     Surveying(Survey),
-    /// The log says what the keys are, durably behind this flush. An old `scopes.meta` must stay until then.
+    /// The member waits for this flush, which makes the log's notes on its copies durable. An old
+    /// `scopes.meta` must stay until then.
     Flushing(u64),
     Running,
 }
@@ -114,7 +116,7 @@ impl Member {
         }
         let cx = &mut self.cx;
         cx.links.drive(cx.timing().down_after, now);
-        // These go out behind the views of this turn.
+        // Barriers, flushes and the result of a move must follow the views published in this turn.
         cx.actions
             .extend(cx.barriers.poll().into_iter().chain(cx.move_result.take()));
         cx.actions.extend(std::iter::from_fn(|| cx.flushes.poll()));
@@ -140,7 +142,7 @@ impl Member {
         }
     }
 
-    /// What is to be done next.
+    /// The next action for the host.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.cx
             .actions

@@ -52,7 +52,7 @@ impl Member {
             .is_some_and(|(_, term)| self.discovery.request_failover(Epoch(term.0), now))
     }
 
-    /// Another member has asked that, and has answered its client.
+    /// Handles a failover request from another member, which has already answered its client.
     pub(super) fn take_failover_request(&mut self, term: u64) {
         let own = self.cx.own();
         if self.serving_primary(self.cx.now) == Some((own, Term(term)))
@@ -245,7 +245,7 @@ impl Member {
         })
     }
 
-    /// The shutdown is off.
+    /// Lets this member stand for election again, because the shutdown was aborted.
     pub fn withdraw_resignations(&mut self, now: Instant) {
         self.set_now(now);
         (self.cx.is_leaving, self.cx.has_news) = (false, true);

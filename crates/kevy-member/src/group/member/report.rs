@@ -49,7 +49,7 @@ impl Member {
         self.cx.identity.members().is_removed(id)
     }
 
-    /// What the others have announced.
+    /// What the other members have announced.
     pub fn discovery(&self) -> &Discovery {
         &self.discovery
     }
@@ -189,7 +189,7 @@ impl Member {
         words.join(" ")
     }
 
-    /// What this member has of a scope that it follows.
+    /// The state of this member's copy of a scope that it follows.
     fn copy_state(&self, scope: &Scope) -> Option<&'static str> {
         let (cx, copy, domain) = (
             &self.cx,
@@ -431,7 +431,7 @@ impl Member {
     }
 }
 
-/// Each once, in order, with commas between them.
+/// Joins the items with commas, sorted and without duplicates.
 fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     let texts: BTreeSet<_> = items.into_iter().map(|item| item.to_string()).collect();
     Vec::from_iter(texts).join(",")

@@ -81,7 +81,7 @@ fn election_config(router: &Router, config: &MemberConfig) -> Config {
 }
 
 impl Member {
-    /// A member that starts. `entropy` differs at each start.
+    /// Creates a member. `entropy` must differ at each start.
     pub fn new(
         (router, feeds): (Arc<Router>, Arc<Feeds>),
         (config, policy): (MemberConfig, Policy),
@@ -142,7 +142,7 @@ impl Member {
         }
     }
 
-    /// Sets what it tells the others with each heartbeat.
+    /// Sets what this member tells the others with each heartbeat.
     #[must_use]
     pub fn announcing(mut self, own: Announcement) -> Self {
         self.discovery = Discovery::new(own, self.discovery.heard().len());
@@ -156,7 +156,8 @@ impl Member {
         self
     }
 
-    /// `scopes.meta` is read. It is empty if there is none.
+    /// Restores the state from the contents of `scopes.meta`, which are empty if the file is
+    /// missing.
     pub(super) fn recall(&mut self, file: &[u8]) {
         let (Phase::Reading(recovered), cx) = (&mut self.phase, &mut self.cx) else {
             return;
@@ -209,10 +210,10 @@ impl Member {
         });
     }
 
-    /// Returns the ballots that count.
+    /// Adopts the stored state. Returns the ballots that are valid for this member.
     fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
         let (cx, owner) = (&mut self.cx, state.node);
-        // A crash has interrupted a file without a size.
+        // A file without a size was being written at a crash. With a size it counts as complete.
         state
             .saved
             .iter_mut()

@@ -19,7 +19,8 @@ use kevy_proto::domain::Frame;
 use kevy_proto::log::{Requests, push_effects, push_selected_effects};
 use kevy_scope::{Mutation, ScopeIndex};
 
-/// How often the pieces of one key begin. A value that is replaced again and again is then sent whole.
+/// How often the transfer of one key in pieces may start. A value that is replaced again and again
+/// is then sent whole.
 const ATTEMPTS: u32 = 3;
 
 #[derive(Debug)]
@@ -40,7 +41,7 @@ pub(super) struct FullSync {
 struct LargeKeys {
     /// More than one only if they have the same position in the walk.
     keys: Vec<Name>,
-    /// Of the last of them.
+    /// The transfer of the last of `keys`.
     transfer: Option<Transfer>,
     attempts: u32,
 }
@@ -59,7 +60,7 @@ impl FullSync {
         }
     }
 
-    /// The keys and bytes so far.
+    /// The number of keys and bytes sent so far.
     pub(super) fn copied(&self) -> (u64, u64) {
         (self.keys, self.bytes)
     }
@@ -212,7 +213,7 @@ impl FullSync {
 }
 
 impl LargeKeys {
-    /// The last one is sent.
+    /// Removes the last key, which has been sent.
     fn pop(&mut self) {
         self.keys.pop();
         self.attempts = 0;

@@ -27,7 +27,7 @@ pub(super) struct Source {
     start: Position,
     /// Until when followers are expected to connect, once they can.
     connects_until: Option<Instant>,
-    /// By member.
+    /// The state of each follower, by member index.
     followers: Vec<Follower>,
     pacing: Pacing,
 }
@@ -36,10 +36,11 @@ pub(super) struct Source {
 #[derive(Debug, Default)]
 struct Follower {
     subscriber: Option<Subscriber>,
-    /// The last offset that it has acknowledged, on any connection.
+    /// The last offset that the follower has acknowledged, on any connection.
     acked: Option<u64>,
     freshness: Freshness,
-    /// Writes wait for it. It joins the in-sync set once it has this offset on its disk.
+    /// Writes wait for the follower while this is set. It joins the in-sync set once it has this
+    /// offset on its disk.
     joins_at: Option<u64>,
     /// Why its last subscription failed in a way that trying again does not help.
     refusal: Option<String>,
@@ -138,7 +139,7 @@ impl Source {
         }
     }
 
-    /// The term is over.
+    /// Disconnects all followers, at the end of the term.
     pub(super) fn disconnect(&mut self, cx: &mut Context) {
         self.followers
             .iter_mut()
@@ -235,7 +236,8 @@ impl Source {
                 .all(|index| has_all(&index))
     }
 
-    /// Returns the last record that may have been acknowledged by what was published before.
+    /// Publishes the followers' acknowledgements. Returns the last record that may have been
+    /// acknowledged by what was published before.
     fn publish_acks(&self, cx: &mut Context) -> u64 {
         let awaited = cx
             .peers()
@@ -400,7 +402,7 @@ fn patience(cx: &Context) -> Duration {
 }
 
 impl Follower {
-    /// Its applied and durable offsets, if it is connected and has a whole copy.
+    /// The follower's applied and durable offsets, if it is connected and has a whole copy.
     fn ack(&self) -> Option<(u64, u64)> {
         self.subscriber.as_ref()?.ack()
     }

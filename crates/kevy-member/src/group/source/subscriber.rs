@@ -46,7 +46,7 @@ enum Phase {
 pub(in crate::group) enum End {
     /// The follower will connect again.
     Lost(String),
-    /// It would end the same way again.
+    /// The follower is refused, because a retry would fail in the same way.
     Refused(String),
 }
 
@@ -88,7 +88,7 @@ impl Subscriber {
         self.ack
     }
 
-    /// The offset up to which it needs no more records.
+    /// The offset up to which the follower needs no more records.
     pub(super) fn reached(&self) -> u64 {
         self.ack.map_or(self.sent, |(applied, _)| applied)
     }
@@ -98,12 +98,13 @@ impl Subscriber {
         self.copied
     }
 
-    /// Changes while the follower gets on.
+    /// A value that changes whenever the follower makes progress.
     pub(in crate::group) fn progress(&self) -> (u64, Option<u64>) {
         (self.steps, self.ack.map(|(applied, _)| applied))
     }
 
-    /// Behind which offset records are kept in memory for it, and how many bytes of them, given the size of the backlog.
+    /// The offset after which records are kept in memory for this follower, and how many bytes of
+    /// them, given the size of the backlog.
     pub(super) fn need(&self, backlog_bytes: usize) -> (u64, usize) {
         let reserve = if self.has_reserve {
             backlog_bytes + SYNC_RESERVE_BYTES + self.copied.1 as usize
@@ -135,7 +136,7 @@ impl Subscriber {
     pub(in crate::group) fn drive(&mut self, cx: &mut Context, is_paused: bool) -> Result<(), End> {
         while let Some(frame) = cx.links.pop(self.link) {
             match (frame, &self.phase) {
-                // It was sent before the full sync began.
+                // This acknowledgement was sent before the full sync began.
                 (Frame::Ack(applied, _), _) if applied < self.synced_at => {}
                 (Frame::Ack(applied, durable), Phase::Streaming)
                     if applied.max(durable) <= self.sent =>
@@ -225,7 +226,7 @@ impl Subscriber {
             .cloned()
     }
 
-    /// Returns whether there were any.
+    /// Sends the next records. Returns whether there were any.
     fn send_records(&mut self, cx: &mut Context) -> Result<bool, Gone> {
         let records = cx.read_records(self.scope, self.link, self.sent)?;
         let Some((last, _)) = records.last() else {

@@ -163,7 +163,7 @@ fn stats_of_load(total: &Total) -> String {
     ])
 }
 
-/// The traffic of replication, and how replicas of this node began. Each shard has a stream of its own, and counts for itself.
+/// The replication traffic, and the counts of full and partial syncs of this node's replicas.
 fn stats_of_replication(total: &Total) -> String {
     let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
     lines(&[
