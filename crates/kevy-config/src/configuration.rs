@@ -94,7 +94,7 @@ pub enum Permission {
     Yes,
     /// None.
     No,
-    /// Those that come from a loopback address or over the Unix socket.
+    /// Clients that come from a loopback address or over the Unix socket.
     Local,
 }
 

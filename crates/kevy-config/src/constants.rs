@@ -101,7 +101,7 @@ pub struct Constant {
     pub value: &'static str,
     /// What `CONFIG SET` says: [`Live::Immutable`] or [`Live::Fixed`].
     pub live: Live,
-    /// What it means, for the user.
+    /// What the setting means, for the user.
     pub about: &'static str,
     /// Whether patterns do not find it, as in Redis.
     pub is_hidden: bool,

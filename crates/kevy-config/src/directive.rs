@@ -42,7 +42,7 @@ pub struct Directive<S = Settings> {
     pub expects: Option<&'static str>,
     /// Whether `CONFIG SET` changes it.
     pub live: Live,
-    /// What it means, for the user.
+    /// What the directive means, for the user.
     pub about: &'static str,
 }
 

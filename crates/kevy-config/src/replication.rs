@@ -19,7 +19,7 @@ named_choices! {
         Standalone = "standalone",
         /// Others follow it.
         Primary = "primary",
-        /// It follows another.
+        /// The node follows another.
         Replica = "replica",
     }
 }

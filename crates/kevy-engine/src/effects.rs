@@ -21,7 +21,7 @@ pub struct Effects {
     spans: Vec<Span>,
     /// For each effect, how many spans come before it.
     starts: Vec<usize>,
-    /// Which of them, by number, change nothing that anybody can watch.
+    /// The indexes of the effects that change nothing that anybody can watch.
     unnoticed: Vec<usize>,
     /// Changes since the start, also counted when effects are not wanted (`rdb_changes_since_last_save`).
     changes: u64,

@@ -70,7 +70,7 @@ impl LongDouble {
         })
     }
 
-    /// Whether it is infinity, of either sign.
+    /// Whether the number is infinity, of either sign.
     pub fn is_infinite(self) -> bool {
         self.magnitude == Magnitude::Infinite
     }

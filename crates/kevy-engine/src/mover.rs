@@ -9,10 +9,11 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::any::Any;
 
-/// A step ends once it has looked at so many allocations, or moved so many bytes.
+/// A step ends once it has looked at this many allocations, or moved this many bytes.
 const STEP_VISITS: usize = 1280;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A step cannot end inside of a part. Beyond so many bytes it leaves the rest of the part to the next pass.
+/// A step cannot end inside of a part. Beyond this many bytes it leaves the rest of the part to the
+/// next pass.
 const MOST_STEP_BYTES: usize = 4 * STEP_BYTES;
 /// Larger allocations have pages of their own.
 const LARGEST_MOVED_BYTES: usize = 512 * 1024;

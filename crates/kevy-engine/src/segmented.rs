@@ -45,7 +45,7 @@ const MAX_DEPTH: u32 = 32;
 /// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
-/// Whoever reads all keys of a segment prefetches so many, so that their cache misses overlap.
+/// Whoever reads all keys of a segment prefetches this many, so that their cache misses overlap.
 const KEYS_AHEAD: usize = 16;
 
 /// Where an entry is; valid until the table's next insertion or removal.

@@ -292,7 +292,7 @@ impl Engine {
         self.empty()
     }
 
-    /// Of all keys, in whatever order.
+    /// A digest of all keys that does not depend on their order.
     fn digest(&self) -> Digest {
         let mut all = Digest::default();
         for entry in self.keyspace.iter() {

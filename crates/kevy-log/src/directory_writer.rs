@@ -42,12 +42,12 @@ struct ShardFile {
 }
 
 impl DirectoryWriter {
-    /// Begins a directory for so many `shards`; `run` is a number that no other run has.
+    /// Begins a directory for `shards` shards; `run` is a number that no other run has.
     pub fn new(shards: u16, run: u64) -> Self {
         Self::at_position(shards, run, None)
     }
 
-    /// The same for keys that are at `position` of a replication history.
+    /// Begins a directory for keys that are at `position` of a replication history.
     pub fn at_position(shards: u16, run: u64, position: Option<&Position>) -> Self {
         let layout = Layout {
             generation: GENERATION,

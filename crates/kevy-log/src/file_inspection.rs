@@ -19,7 +19,7 @@ use std::io;
 pub struct FileInspection {
     /// Its name.
     pub file: String,
-    /// What it should be.
+    /// What the file should be.
     pub kind: FileKind,
     /// The number in its name.
     pub number: u64,
@@ -61,7 +61,7 @@ pub enum FileState {
     },
     /// The file has a fault that keeps a server from starting.
     Damaged(LoadFault),
-    /// It is not there.
+    /// The file is not there.
     Missing,
     /// The file system does not let it be read.
     Unreadable(DiskFault),

@@ -35,7 +35,7 @@ impl FrameBuffer {
             .unwrap_or_default()
     }
 
-    /// Makes room for so many more bytes of entries.
+    /// Makes room for the given number of further bytes of entries.
     #[inline]
     pub(crate) fn reserve(&mut self, bytes: usize) {
         let more = FRAME_HEADER_BYTES + bytes + USUAL_ENTRY_BYTES;

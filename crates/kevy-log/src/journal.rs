@@ -133,8 +133,8 @@ pub enum JournalNews {
 }
 
 impl Journal {
-    /// Goes on behind `position`, the end of the log; the first segment of this run is still to begin. `base_bytes` is the
-    /// size of the snapshot that was loaded.
+    /// Continues at `position`, the end of the log; the first segment of this run is still to
+    /// begin. `base_bytes` is the size of the snapshot that was loaded.
     pub fn new(
         config: JournalConfig,
         policy: SyncPolicy,

@@ -30,9 +30,9 @@ pub enum LoadReason {
     Incomplete,
     /// A snapshot rebuilds another number of keys than it says.
     Keys {
-        /// How many it says.
+        /// The count that the file states.
         said: u64,
-        /// How many there are.
+        /// The count that was found.
         found: u64,
     },
 }

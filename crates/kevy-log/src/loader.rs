@@ -91,7 +91,7 @@ struct Reader {
     bytes: BytesMut,
     /// Where in the file `bytes` begins.
     offset: u64,
-    /// The last entry of a snapshot was met: so many keys.
+    /// The number of keys that a snapshot states, once its last entry has been read.
     keys: Option<u64>,
     joiner: Joiner,
     is_at_end: bool,

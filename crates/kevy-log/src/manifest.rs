@@ -62,7 +62,7 @@ pub enum ManifestFault {
     /// The checksum line is missing or wrong: it was not written to its end, or damaged.
     #[error("its checksum line is missing or wrong")]
     Checksum,
-    /// It is of another kind, or of a newer version.
+    /// The manifest is of another kind, or of a newer version.
     #[error("unknown header '{}'. Check that no newer kevy wrote it", .0.escape_debug())]
     Title(String),
     /// This line cannot be understood.

@@ -17,7 +17,7 @@ pub const ALL_ENTRIES: &str = "./";
 /// Something to be done with one file. Of each task at most one operation is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskOperation {
-    /// What it is for; its end is reported under this name.
+    /// What the operation is for; its end is reported under this name.
     pub task: DiskTask,
     /// The file's name in the data directory; see [`ALL_ENTRIES`] for subdirectories.
     pub file: Arc<str>,
@@ -26,7 +26,7 @@ pub struct DiskOperation {
 }
 
 impl DiskOperation {
-    /// Whether it concerns a directory, or a file in a subdirectory.
+    /// Whether the operation concerns a directory, or a file in a subdirectory.
     pub fn uses_directories(&self) -> bool {
         self.file.contains('/')
             || matches!(&self.action, DiskAction::Rename { to } if to.contains('/'))
@@ -85,7 +85,7 @@ pub enum DiskAction {
     Read {
         /// Where in the file.
         offset: u64,
-        /// At most so many bytes.
+        /// At most this many bytes.
         length: usize,
     },
 }

@@ -12,7 +12,7 @@ pub struct Piece {
     pub file: Arc<str>,
     /// Where in it.
     pub offset: u64,
-    /// At most so many bytes.
+    /// At most this many bytes.
     pub length: usize,
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn framed(position: u64, synced: u64, epoch: u64, entries: &[u8]) -> 
 pub(crate) struct Joiner {
     bytes: Vec<u8>,
     next: u64,
-    /// Blocks that were made for so many stores are handed out as they are.
+    /// Blocks that were made for this many stores are handed out as they are.
     pub(crate) stores: u16,
     /// How much longer the file would be without blocks.
     pub(crate) saved_bytes: u64,

@@ -57,7 +57,7 @@ pub struct Cut {
 /// A copy of what is cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptCopy {
-    /// Of which file.
+    /// The name of the file.
     pub file: String,
     /// From which byte on.
     pub offset: u64,

@@ -16,7 +16,7 @@ pub(super) async fn read_checkpoint(
     read_images(disk, CHECKPOINT_FILE, layout).await
 }
 
-/// The same for a checkpoint under any name.
+/// Reads the images of a checkpoint under any name.
 pub(super) async fn read_images(
     disk: &mut impl Disk,
     name: &str,

@@ -20,7 +20,7 @@ pub enum Route {
     Borrowing(ShardId),
     /// In every store, each by itself.
     Every,
-    /// It changes the function libraries, which no store holds.
+    /// The effect changes the function libraries, which no store holds.
     Libraries,
 }
 
@@ -170,7 +170,8 @@ mod tests {
         RequestBuffer::from_slices(line.split(' ').map(str::as_bytes))
     }
 
-    /// Replays `lines` into so many stores. Returns the strings that their owners hold then, as `database:key=value`.
+    /// Replays `lines` into the given number of stores. Returns the strings that their owners hold
+    /// then, as `database:key=value`.
     fn replayed(shards: u16, lines: &[&str]) -> (String, Result<(), String>) {
         let mut stores: Vec<_> = (0..shards).map(|_| Keyspace::new(1)).collect();
         for store in &mut stores {

@@ -65,12 +65,12 @@ enum Step {
 }
 
 impl Scrub {
-    /// Allows reading so many more bytes. What was not used of earlier ones expires.
+    /// Allows reading the given number of further bytes. What was not used of earlier ones expires.
     pub fn grant(&mut self, bytes: u64) {
         self.debt_bytes = self.debt_bytes.max(0).saturating_sub_unsigned(bytes);
     }
 
-    /// Reads nothing until so many more bytes were granted.
+    /// Reads nothing until the given number of further bytes were granted.
     pub fn pause(&mut self, bytes: u64) {
         self.debt_bytes = self.debt_bytes.max(0).saturating_add_unsigned(bytes);
     }

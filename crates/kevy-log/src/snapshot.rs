@@ -118,7 +118,8 @@ impl SnapshotWriter {
         }
     }
 
-    /// The same for effects that are encoded already. They become one entry, unless that would make a long frame.
+    /// Appends effects that are encoded already. They become one entry, unless that would make a
+    /// long frame.
     pub(crate) fn push_encoded(&mut self, effects: &Requests<'_>) {
         Block::read(effects, |block| self.saved_bytes += block.saved_bytes());
         if effects.is_empty() || effects.bytes().len() > WAITING_BYTES / 4 {

@@ -37,7 +37,7 @@ impl SnapshotFrames {
         self.seal(KEYS_FRAME_BYTES)
     }
 
-    /// Ends a snapshot of so many keys. Returns its last frames.
+    /// Ends a snapshot of the given number of keys. Returns its last frames.
     pub fn end(&mut self, keys: u64) -> Vec<Bytes> {
         push_snapshot_end(&mut self.entries, keys);
         self.seal(0)
@@ -48,7 +48,8 @@ impl SnapshotFrames {
         &mut self.entries
     }
 
-    /// The entries so far as frames, if they have at least so many bytes: as one, or in pieces that a frame can hold.
+    /// The entries so far as frames, if they have at least the given number of bytes: as one, or in
+    /// pieces that a frame can hold.
     pub fn seal(&mut self, at_least: usize) -> Vec<Bytes> {
         self.seal_within(at_least, FRAME_BYTES)
     }
@@ -79,8 +80,9 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Hands out the compressed blocks that were made for so many stores as they are. [`route`](crate::routing::route) finds their
-    /// stores, and [`replay`](crate::replay()) expands them.
+    /// Hands out the compressed blocks that were made for the given number of stores as they are.
+    /// [`route`](crate::routing::route) finds their stores, and [`replay`](crate::replay()) expands
+    /// them.
     #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.joiner.stores = stores;

@@ -49,7 +49,7 @@ pub enum SyncPolicy {
 pub enum Operation {
     /// Write these bytes at this offset of the file; [`LogWriter::handle_written`] is told the end.
     Write {
-        /// Which segment.
+        /// The number of the segment.
         segment: u64,
         /// Where in its file.
         offset: u64,
@@ -58,7 +58,7 @@ pub enum Operation {
     },
     /// Make everything written to the file durable; [`LogWriter::handle_synced`] is told the end.
     Sync {
-        /// Which segment.
+        /// The number of the segment.
         segment: u64,
     },
 }
@@ -104,7 +104,7 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Goes on at `position` of the log, at which the segment `segment` has just begun.
+    /// Continues at `position` of the log, at which the segment `segment` has just begun.
     pub fn new(policy: SyncPolicy, segment: u64, position: u64, now: Instant) -> Self {
         Self {
             policy,
@@ -179,7 +179,7 @@ impl LogWriter {
         frames.chain(std::iter::once(self.next_frame.entries()))
     }
 
-    /// Makes room for entries of so many bytes, so that they are copied only once.
+    /// Makes room for entries of the given number of bytes, so that they are copied only once.
     #[doc(hidden)]
     pub fn reserve(&mut self, bytes: usize) {
         self.next_frame.reserve(bytes);

@@ -16,7 +16,7 @@ pub struct Backlog {
     last_offset: u64,
     held_bytes: usize,
     limit_bytes: usize,
-    /// Entries from this offset on may exceed the limit by so many bytes.
+    /// Entries from this offset on may exceed the limit by this many bytes.
     reserve: Option<(u64, usize)>,
 }
 
@@ -86,7 +86,8 @@ impl Backlog {
         self.held_bytes -= oldest.map_or(0, |entry| cost_bytes(&entry.payload));
     }
 
-    /// Lets the entries from an offset on exceed the bound by so many bytes, for a full sync.
+    /// Lets the entries from an offset on exceed the bound by the given number of bytes, for a full
+    /// sync.
     pub fn set_reserve(&mut self, reserve: Option<(u64, usize)>) {
         self.reserve = reserve;
         self.shrink();

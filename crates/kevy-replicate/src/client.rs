@@ -54,7 +54,7 @@ pub struct ConnectOptions {
     /// The position that the reader has reached: [`Position::empty`] for nothing. An offset without
     /// its history is answered with a snapshot.
     pub position: Position,
-    /// Which shard of how many it expects, if it cares.
+    /// Which shard of how many the client expects, if it cares.
     pub shard: Option<(ShardId, u16)>,
     /// How long connecting and the handshake may take.
     pub handshake_timeout: Duration,

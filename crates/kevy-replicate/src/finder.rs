@@ -163,7 +163,8 @@ impl Finder {
         self.effects.pop_front()
     }
 
-    /// Looks at the sink of the first stream, and does what is due. Once a turn, while that sink follows [`Finder::upstream`].
+    /// Looks at the sink of the first stream, and does what is due. Called once per turn, while
+    /// that sink follows [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
         // The group's identity gains or loses a member name when scopes are added or removed.
         if let Some(found) = sink.upstream_group()

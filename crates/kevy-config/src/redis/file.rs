@@ -9,7 +9,7 @@ use kevy_proto::resp::{Decoded, Decoder};
 
 /// How many files may be included in all. It also ends a file that includes itself.
 const MAX_INCLUDED_FILES: usize = 64;
-/// After so many faults the file is probably something else, and no further line is read.
+/// After this many faults the file is probably something else, and no further line is read.
 const MAX_FAULTS: usize = 50;
 
 /// What precedes a directive that Redis would refuse. Redis takes the line for a comment.

@@ -106,7 +106,7 @@ impl Plan {
     }
 }
 
-/// Whether it is a `SORT` that looks at keys which it does not name.
+/// Whether the command is a `SORT` that looks at keys which it does not name.
 #[inline]
 pub fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
     command.kind() == Kind::Sort && sort_follows_patterns(args)

@@ -26,7 +26,7 @@ const JOIN_RUNS: usize = 5;
 pub(super) struct Run {
     /// What they hold.
     pub(super) count: u8,
-    /// How many they are: at least 1.
+    /// The number of registers in the run, at least 1.
     pub(super) length: usize,
     /// Bytes the run is written in.
     pub(super) bytes: usize,
@@ -93,7 +93,7 @@ fn value_run(count: u8, length: usize) -> u8 {
 pub(super) enum Raised {
     /// The register already held at least the count.
     No,
-    /// It holds the new count now.
+    /// The register holds the new count now.
     Yes,
     /// This encoding cannot hold it; nothing changed.
     NoRoom,

@@ -22,11 +22,12 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// For so many minutes after a reading began, later accesses are not taken for very old ones.
+/// For this many minutes after a reading began, later accesses are not taken for very old ones.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
 /// Younger keys are not ranked by size. Their tick holds so much of the cache that the mix of sizes would swing, and leave gaps.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
-/// Under LFU, the idle time of a key that was used once counts so many times that of a key that has decayed to its counter.
+/// Under LFU, the idle time of a key that was used once counts this many times that of a key that
+/// has decayed to its counter.
 const NEW_KEY_FACTOR: u32 = 4;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";

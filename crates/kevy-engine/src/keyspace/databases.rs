@@ -24,7 +24,7 @@ pub struct DatabaseSize {
     pub database: u32,
     /// Its keys.
     pub keys: usize,
-    /// Those with a deadline.
+    /// The number of keys with a deadline.
     pub expiring: usize,
     /// Their average time to live.
     pub average_ttl_ms: i64,

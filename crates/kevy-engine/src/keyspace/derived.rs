@@ -32,11 +32,11 @@ pub(crate) struct Derivation<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reads {
     All,
-    /// It looks the elements of the smallest input up in the others.
+    /// The command looks the elements of the smallest input up in the others.
     Smallest,
-    /// It looks the elements of the first input up in the others.
+    /// The command looks the elements of the first input up in the others.
     First,
-    /// It reads only what it stores.
+    /// The command reads only what it stores.
     Result,
 }
 

@@ -55,7 +55,7 @@ pub enum DumpProgress {
     InRecord,
     /// All records were handed out.
     Complete,
-    /// It was given up, because keys changed faster than their records were taken.
+    /// The dump was given up, because keys changed faster than their records were taken.
     Outrun,
 }
 

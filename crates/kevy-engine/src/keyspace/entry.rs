@@ -368,7 +368,8 @@ impl Entry {
         self
     }
 
-    /// Whether it is a string in one allocation with its key. Nothing needs such an entry once it is replaced.
+    /// Whether the entry is a string in one allocation with its key. Nothing needs such an entry
+    /// once it is replaced.
     #[inline]
     pub(super) fn is_short_string(&self) -> bool {
         matches!(self, Self::String(blob) if blob.as_long().is_none())

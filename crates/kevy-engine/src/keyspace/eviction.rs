@@ -9,7 +9,8 @@ use kevy_proto::time::Now;
 
 /// Redis's default `maxmemory-samples`.
 pub(super) const DEFAULT_SAMPLES: u32 = 5;
-/// Eviction frees this part of a limit more than it must, and at most so many bytes, so that it works in batches.
+/// Eviction frees this part of a limit more than it must, and at most this many bytes, so that it
+/// works in batches.
 const HEADROOM: (u64, u64) = (1024, 64 * 1024);
 
 /// Which keys may be evicted, and in which order.
@@ -58,7 +59,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Whether it reads the access clocks.
+    /// Whether the policy reads the access clocks.
     #[inline]
     pub(super) fn ranks_by_use(self) -> bool {
         matches!(
@@ -67,7 +68,7 @@ impl EvictionPolicy {
         )
     }
 
-    /// How far below a limit of so many bytes eviction goes, once it has to.
+    /// How far below a limit of the given number of bytes eviction goes, once it has to.
     pub fn headroom_bytes(limit_bytes: u64) -> u64 {
         (limit_bytes / HEADROOM.0).min(HEADROOM.1)
     }
@@ -81,7 +82,8 @@ impl Keyspace {
         victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
     }
 
-    /// Removes victims, each with its `DEL` effect, until they have freed so many bytes. Returns how many.
+    /// Removes victims, each with its `DEL` effect, until they have freed the given number of
+    /// bytes. Returns how many.
     pub fn evict_victims(&mut self, victims: &Victims, bytes: u64, effects: &mut Effects) -> usize {
         let keys = self.len();
         if let Some(tiny) = &mut self.tracker.tiny {

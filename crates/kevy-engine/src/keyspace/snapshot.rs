@@ -16,9 +16,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
-/// A step that is asked for so many entries writes one piece of large values.
+/// A step that is asked for this many entries writes one piece of large values.
 const ENTRIES_PER_PIECE: usize = 64;
-/// In a table of so many keys, a step that is asked for a part of a segment takes all of it, or about so many bytes.
+/// In a table of this many keys, a step that is asked for a part of a segment takes all of it, or
+/// about this many bytes.
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
 const SEGMENT_STEP_BYTES: usize = 64 * 1024;
@@ -73,7 +74,7 @@ enum Rest {
 pub enum SnapshotProgress {
     /// There is more to come.
     Running,
-    /// Everything was handed out; so many entries.
+    /// All entries were handed out. This is their number.
     Complete(u64),
     /// There is no snapshot: it was never begun, or given up because all keys were removed.
     Gone,

@@ -17,21 +17,22 @@ const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
 /// Another keyspace's age may be so far ahead.
 const AHEAD: i32 = 4 * HALF_LIFE;
-/// A half-life passes with so many ticks for each key. An eviction is one.
+/// A half-life passes with this many ticks for each key. An eviction is one.
 const TICKS_PER_KEY: u64 = 16;
 /// The ticks for a new key's second access. Where that is frequent, recency predicts better than
 /// counts, and fast ageing makes the policy LRU.
 const TICKS_PER_REUSE: u64 = 160;
-/// Once more than this part of new keys are used again, each counts for more, up to so many times.
+/// Once more than this part of new keys are used again, each counts for more, up to this many
+/// times.
 const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The lowest bit of a clock: the key has had a second access.
 const REUSED: u32 = 1;
-/// The history keeps an eighth of a half-life, which is so many bits of a clock less.
+/// The history keeps an eighth of a half-life, which is this many bits of a clock less.
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
 /// An evicted key that returns with less weight counts as new.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
-/// `OBJECT FREQ` shows a half-life as so many steps.
+/// `OBJECT FREQ` shows a half-life as this many steps.
 const STEPS_PER_HALF_LIFE: i32 = 4;
 
 /// What a keyspace keeps beside the clocks.
@@ -147,7 +148,8 @@ impl TinyLfu {
 }
 
 impl Keyspace {
-    /// By how much the accesses and evictions here advance the age that keyspaces with so many `keys` share. It also notes their usual size.
+    /// By how much the accesses and evictions here advance the age that keyspaces with `keys` keys
+    /// share. It also notes their usual size.
     pub fn take_ageing(&mut self, keys: u64) -> u32 {
         let usual_bytes = self.used_bytes().checked_div(self.len());
         let Some(tiny) = &mut self.tracker.tiny else {

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 pub struct Usage {
     /// Their number.
     pub keys: usize,
-    /// Those with a deadline.
+    /// The number of keys with a deadline.
     pub expiring: usize,
     /// As [`Keyspace::used_bytes`].
     pub bytes: usize,
@@ -95,7 +95,7 @@ impl Keyspace {
             .map_or(0, |shares| shares.by_prefix[at].bytes)
     }
 
-    /// Leaves so many bytes out of [`Keyspace::own_usage`], if there are prefixes.
+    /// Leaves the given number of bytes out of [`Keyspace::own_usage`], if there are prefixes.
     #[doc(hidden)]
     pub fn set_exempt_bytes(&mut self, bytes: usize) {
         if let Some(shares) = &mut self.shares {

@@ -20,9 +20,9 @@ const SIZE_PART: u32 = 5;
 const MOST_MEAN_BYTES: usize = 1 << 30;
 /// Caps `maxmemory-samples`, since more samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
-/// Where few keys may go, a smaller sample will do once so many entries were looked at.
+/// Where few keys may go, a smaller sample will do once this many entries were looked at.
 const SEARCHED_ENTRIES: usize = 16 * 1024;
-/// A lookup costs about as much as looking at so many entries in runs.
+/// A lookup costs about as much as looking at this many entries in runs.
 const LOOKUP_COST: usize = 8;
 
 /// Keys to be evicted, the worst first. They are valid until the keyspace is used otherwise.

@@ -5,12 +5,12 @@ use crate::segmented::POSITIONS;
 use alloc::vec::Vec;
 use kevy_proto::slot::slot_of;
 
-/// Which of several keyspaces that form one.
+/// Identifies one of several keyspaces that together form one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Counts from 0; less than `count`.
     pub index: u16,
-    /// How many there are: at most [`Partition::MOST`].
+    /// The number of partitions: at most [`Partition::MOST`].
     pub count: u16,
 }
 

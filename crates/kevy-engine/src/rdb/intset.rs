@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn a_damaged_intset_is_refused() {
         let good = build(&[1, 2, 300]);
         for cut in 0..good.len() {
             assert!(open(&good[..cut]).is_none(), "cut at {cut}");

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn damaged_compressed_data_is_refused() {
         assert_eq!(decompress(PACKED, 167), None);
         assert_eq!(decompress(PACKED, 169), None);
         assert_eq!(decompress(b"\x03ab", 4), None);

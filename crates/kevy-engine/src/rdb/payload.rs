@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn a_damaged_payload_is_refused() {
         let payload = seal(b"\x00\x05value".to_vec(), 12);
         for at in 0..payload.len() {
             let mut damaged = payload.clone();

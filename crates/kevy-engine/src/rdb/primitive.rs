@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_come_back() {
+    fn strings_round_trip() {
         let long = vec![b'x'; 100_000];
         for text in [&b""[..], b"-128", b"32767", b"2147483648", b"012", &long] {
             let mut bytes = Vec::new();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn damaged_encodings_are_refused() {
         for bytes in [
             &b"\x03ab"[..],
             b"\xc4\x0c",

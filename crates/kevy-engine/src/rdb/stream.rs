@@ -130,7 +130,7 @@ fn consumer(
 ) -> Option<()> {
     let name = reader.string()?;
     let seen_ms = reader.milliseconds()?;
-    // When it was last given something; -1: never.
+    // When the consumer was last given something; -1: never.
     let active_ms = if kind.stream_format() >= Some(3) {
         Some(reader.milliseconds()?)
     } else {

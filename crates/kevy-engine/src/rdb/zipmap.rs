@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn a_damaged_zipmap_is_refused() {
         for cut in 0..EXAMPLE.len() {
             assert!(open(&EXAMPLE[..cut]).is_none(), "cut at {cut}");
         }

@@ -69,7 +69,8 @@ fn producer_of(args: Args<'_>) -> Option<(Range<usize>, &[u8])> {
     }
 }
 
-/// Whether it is an `XADD` that its producer had sent before, and that added nothing. Redis passes it on with the id `*`.
+/// Whether the command is an `XADD` that its producer had sent before, and that added nothing.
+/// Redis passes it on with the id `*`.
 pub fn is_repeated_entry(args: Args<'_>) -> bool {
     producer_of(args).is_some_and(|(_, id)| id == b"*")
 }
@@ -84,7 +85,8 @@ pub fn without_producer(args: Args<'_>) -> Option<RequestBuffer> {
     Some(RequestBuffer::from_slices(words))
 }
 
-/// Whether it is the `XCLAIM` by which Redis 7.0 tells of an entry that `XREADGROUP` has delivered.
+/// Whether the command is the `XCLAIM` by which Redis 7.0 tells of an entry that `XREADGROUP` has
+/// delivered.
 pub fn is_delivery(args: Args<'_>) -> bool {
     args.len() == 14
         && is(args.at(0), "XCLAIM")

@@ -98,7 +98,7 @@ impl List {
         self.len() == 0
     }
 
-    /// Whether it has a few short elements in one allocation.
+    /// Whether the list has a few short elements in one allocation.
     #[inline]
     pub(crate) fn is_tiny(&self) -> bool {
         matches!(self.form(), Form::Tiny(_))

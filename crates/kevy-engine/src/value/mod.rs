@@ -49,7 +49,8 @@ pub trait Collection: Sized {
     /// The value that holds this collection.
     fn into_value(self) -> Value;
 
-    /// Whether it has no elements: then its key goes (a stream never says so: it may be empty).
+    /// Whether the collection has no elements: then its key goes (a stream never says so: it may be
+    /// empty).
     fn is_vacant(&self) -> bool;
 
     /// How it is stored, as `OBJECT ENCODING` says.
@@ -73,8 +74,9 @@ pub trait Collection: Sized {
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects);
 }
 
-/// A hash, set or sorted set that has outgrown Redis's compact encoding reports the large one for good. But a table costs hundreds
-/// of bytes, so it is still stored compactly up to so many elements and bytes.
+/// A hash, set or sorted set that has outgrown Redis's compact encoding reports the large one for
+/// good. But a table costs hundreds of bytes, so it is still stored compactly up to this many
+/// elements and bytes.
 const OUTGROWN_ELEMENTS: usize = 32;
 const OUTGROWN_BYTES: usize = 8192;
 

@@ -13,8 +13,8 @@ use core::ops::Range;
 
 /// What a capture keeps at least for a change. Each piece but the last has whole blocks.
 pub(crate) const BLOCK_BYTES: usize = 128;
-/// Bytes are cheap to copy, and each piece may cost a round trip. So however little is asked for, a piece is this part of
-/// its string, up to so many bytes.
+/// Bytes are cheap to copy, and each piece may cost a round trip. So however little is asked for, a
+/// piece is this part of its string, up to this many bytes.
 const LEAST_PIECE: (usize, usize) = (8, 128 * 1024);
 
 /// A string that is large, and so lies apart from its key.

@@ -47,7 +47,7 @@ struct SeekPoint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Segment {
     number: u64,
-    /// Where it begins in the log.
+    /// Where the segment begins in the log.
     start: u64,
 }
 
@@ -111,8 +111,8 @@ impl Index {
         }
     }
 
-    /// Shortens the backlog of a log that ends at `end` to its limit. With a `reserve`, the entries from that offset on may exceed
-    /// the limit by so many bytes.
+    /// Shortens the backlog of a log that ends at `end` to its limit. With a `reserve`, the entries
+    /// from that offset on may exceed the limit by the given number of bytes.
     pub(crate) fn trim(&mut self, end: u64, reserve: Option<(u64, u64)>) {
         let limit_bytes = self.limit_bytes.unwrap_or(0);
         while self.bytes(end) > limit_bytes {

@@ -13,7 +13,7 @@ use crate::texts::read_layout;
 use crate::{DirectoryWriter, Disk};
 use kevy_engine::Keyspace;
 
-/// After so many keys, read or written, the progress is logged.
+/// After this many keys, read or written, the progress is logged.
 const KEYS_PER_REPORT: usize = 250_000;
 
 /// Writes the keys of the generation `old` as the next one, with a log for each of the opener's shards.

@@ -199,7 +199,7 @@ fn an_interrupted_resync_is_converted_as_its_checkpoint() {
     assert!(contents(&mut disk).contains(&"SET b 1".to_owned()));
 }
 
-/// A disk that is full after so many writes.
+/// A disk that is full after this many writes.
 struct FillingDisk(MemoryDisk, usize);
 
 impl Disk for FillingDisk {

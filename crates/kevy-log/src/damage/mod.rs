@@ -382,7 +382,7 @@ fn a_repair_may_be_cut_short_anywhere() {
 }
 
 #[test]
-fn leftovers_are_named() {
+fn leftover_files_are_reported() {
     let Sample { mut disk, .. } = sample();
     for name in [
         "1.shard-0.9.snapshot",

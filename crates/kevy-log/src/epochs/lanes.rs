@@ -52,7 +52,7 @@ pub struct Closed {
 }
 
 impl<N: Default> Lanes<N> {
-    /// Empty lanes for so many stores.
+    /// Empty lanes for the given number of stores.
     pub fn new(stores: usize) -> Self {
         let word = |_| CachePadded::new(AtomicU64::new(0));
         let lane = |_| CachePadded::new(Mutex::new(Lane::default()));

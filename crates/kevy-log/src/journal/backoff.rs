@@ -9,7 +9,8 @@ const DERIVED_BYTES_PER_LOG_BYTE: u64 = 8;
 
 /// The first and the longest delay of an automatic snapshot. The first is Redis's delay after a failed `BGSAVE`.
 const AUTOMATIC: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(10));
-/// The same for the snapshot of a full sync, without which a replica cannot serve.
+/// The first and the longest retry delay for the snapshot of a full sync, without which a replica
+/// cannot serve.
 const FULL_SYNC: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(16));
 /// With more segments than this a snapshot is due, whatever their size: each start begins one.
 const SEGMENTS_MAX: u64 = 32;
@@ -46,8 +47,8 @@ impl Journal {
         percentage > 0 && (has_grown || self.segments() > SEGMENTS_MAX)
     }
 
-    /// Derived effects in the log read so many more bytes of keys. They are short, so the size of the log alone would not bound the
-    /// time of a replay.
+    /// Derived effects in the log read the given number of further bytes of keys. They are short,
+    /// so the size of the log alone would not bound the time of a replay.
     #[doc(hidden)]
     pub fn count_derived_bytes(&mut self, bytes: u64) {
         self.derived_bytes += bytes;

@@ -68,7 +68,8 @@ impl Journal {
         })
     }
 
-    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may exceed it by so many bytes.
+    /// Shortens the backlog to `limit_bytes`. With a `reserve`, the entries from that offset on may
+    /// exceed it by the given number of bytes.
     pub fn trim_backlog(&mut self, limit_bytes: u64, reserve: Option<(u64, u64)>) {
         self.retention.index.limit_bytes = Some(limit_bytes);
         self.retention.index.trim(self.writer.end(), reserve);

@@ -80,7 +80,7 @@ impl Journal {
         }
     }
 
-    /// The same for effects that are encoded already.
+    /// Appends effects that are already encoded to the snapshot.
     #[doc(hidden)]
     pub fn push_encoded_entries(&mut self, effects: &Requests<'_>) {
         if let Some(snapshot) = &mut self.snapshot {
@@ -88,7 +88,7 @@ impl Journal {
         }
     }
 
-    /// The snapshot has all its entries: so many keys.
+    /// Completes the snapshot, which holds `keys` keys.
     pub fn complete_snapshot(&mut self, keys: u64) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.complete(keys);

@@ -38,7 +38,7 @@ fn run(
     None
 }
 
-/// Whether it lets the manifest name the snapshot.
+/// Whether the operation lets the manifest name the snapshot.
 fn names_it(operation: &DiskOperation) -> bool {
     matches!(&operation.action, DiskAction::Replace(text)
         if String::from_utf8_lossy(text).contains("snapshot 3 "))

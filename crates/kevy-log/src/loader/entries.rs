@@ -7,8 +7,9 @@ use kevy_proto::ids::TransactionId;
 use kevy_proto::log::{Entry, FileKind, Frame, Requests};
 
 impl Loader {
-    /// Hands out the compressed blocks that were made for so many stores as they are. [`route`](crate::routing::route) finds their
-    /// stores, and [`replay`](crate::replay()) expands them.
+    /// Hands out the compressed blocks that were made for the given number of stores as they are.
+    /// [`route`](crate::routing::route) finds their stores, and [`replay`](crate::replay()) expands
+    /// them.
     #[doc(hidden)]
     pub fn leave_blocks_to(&mut self, stores: u16) {
         self.stores = stores;

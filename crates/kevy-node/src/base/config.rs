@@ -26,7 +26,7 @@ pub struct ShardConfig {
     pub replication: ReplicationConfig,
     /// Set if the node is a member of a group that elects its primary.
     pub election: Option<MemberConfig>,
-    /// What it remembers of scopes, if there are any.
+    /// What the node remembers of scopes, if there are any.
     pub scopes: Option<ScopesConfig>,
 }
 

@@ -13,13 +13,13 @@ use std::time::Duration;
 pub struct SlowScript {
     /// The function's name, or the digest.
     pub name: String,
-    /// Whether it is a function.
+    /// Whether the script is a function.
     pub is_function: bool,
     /// The request that runs it.
     pub request: Vec<Vec<u8>>,
     /// For how long it has run.
     pub elapsed: Duration,
-    /// Whether it has carried out a command that writes: it cannot be ended then.
+    /// Whether the script has carried out a command that writes: it cannot be ended then.
     pub has_written: bool,
     /// Whether the script was asked to stop.
     pub is_killed: bool,

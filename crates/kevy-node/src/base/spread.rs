@@ -17,7 +17,8 @@ pub struct Load {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spread {
-    /// The first so many shards are active. The others sleep, and active shards run their keys under the latch.
+    /// The number of active shards, counted from shard 0. The others sleep, and active shards run
+    /// their keys under the latch.
     pub active_shards: u16,
     /// Why that many are active, in one word for `INFO`.
     pub reason: &'static str,

@@ -113,7 +113,7 @@ impl SharedClients {
 pub(crate) struct Clients {
     shard: ShardId,
     shared: Arc<SharedClients>,
-    /// By slot. A session is out of the table while it is worked on.
+    /// One entry for each slot. A session is out of the table while it is worked on.
     sessions: Vec<Option<Box<Session>>>,
     connections: HashMap<ConnectionId, Slot, FixedState>,
     next_connection: u64,

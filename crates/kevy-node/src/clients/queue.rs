@@ -28,7 +28,7 @@ impl Queue {
         self.tainted
     }
 
-    /// What it holds, in bytes, by estimate.
+    /// What the queue holds, in bytes, by estimate.
     pub(crate) fn len_bytes(&self) -> usize {
         self.bytes
     }

@@ -24,7 +24,7 @@ pub struct Session {
     pub id: ConnectionId,
     /// The connection's index in its current shard.
     pub slot: Slot,
-    /// Where it came from.
+    /// Where the connection came from.
     pub peer: Peer,
     /// What the client said about itself.
     pub client: Client,
@@ -43,7 +43,7 @@ pub struct Session {
     pub(crate) forwarded: Forwarded,
     /// Every shard has read its connections since this session's input came.
     pub(crate) has_passed_barrier: bool,
-    /// It came through `[cluster] sentinel_port`.
+    /// The session came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
     /// Cleared while its input has to run request by request.
     pub(crate) may_batch: bool,
@@ -73,7 +73,7 @@ pub struct Session {
     pub(crate) tracking: Option<Box<Tracking>>,
     /// Its last `EXEC` may have mailed it messages, which precede later replies although it has unsubscribed.
     pub(crate) has_own_mail: bool,
-    /// Whether it sees every command (`MONITOR`).
+    /// Whether the session sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
     pub(crate) sync: SyncWish,
     /// The keys it watches, whoever owns them.
@@ -81,13 +81,13 @@ pub struct Session {
     pub(crate) watched_bytes: usize,
     /// With how many bytes it counts towards `maxmemory-clients`, and whether as one that may be evicted.
     pub(super) counted: (usize, bool),
-    /// What it waits for, if its last request blocks it.
+    /// What the session waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Counts it among the blocked while it waits for replicas or for the log.
     pub(crate) awaits_replicas: Option<Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
-    /// Whether it stands in the shard's list of sessions with output.
+    /// Whether the session stands in the shard's list of sessions with output.
     pub(crate) in_output_list: bool,
     /// Since when its replies are above the soft limit of `client_output_buffer_limit`.
     pub(crate) above_soft_limit_since: Option<Instant>,
@@ -114,9 +114,9 @@ pub struct Client {
     pub no_touch: bool,
     /// `READONLY` on a shard port.
     pub readonly: bool,
-    /// When it connected.
+    /// When the session connected.
     pub since: Now,
-    /// When it last sent a request.
+    /// When the session last sent a request.
     pub last_request: Instant,
     /// Requests executed.
     pub requests: u64,
@@ -149,9 +149,10 @@ pub(crate) struct SyncWish {
     /// The client accepts the file of a server that may lack its primary's latest writes.
     pub(crate) allows_stale: bool,
     pub(crate) is_sending: bool,
-    /// It has sent `PSYNC`, and gets the stream of changes.
+    /// The session has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,
-    /// It is a replica of kevy, and its connection goes to this shard when the session ends.
+    /// The session is a replica of kevy, and its connection goes to this shard when the session
+    /// ends.
     pub(crate) stream: Option<ShardId>,
     /// Where its own clients connect. Without a host: the address of this connection.
     pub(crate) port: u16,
@@ -341,12 +342,13 @@ impl Session {
             && self.replies.output().is_empty()
     }
 
-    /// Whether it may do little else than subscribe: in RESP2 messages and replies would be mixed up.
+    /// Whether the session may do little else than subscribe: in RESP2 messages and replies would
+    /// be mixed up.
     pub(crate) fn is_restricted(&self) -> bool {
         self.client.version == RespVersion::V2 && self.subscribed.any()
     }
 
-    /// Whether it waits for its requests in a batch, or for the answer to a question.
+    /// Whether the session waits for its requests in a batch, or for the answer to a question.
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.state == State::Blocked && self.blocked.is_none()
     }
@@ -362,7 +364,7 @@ impl Session {
         self.blocked.is_some()
     }
 
-    /// Whether it waits for the end of a `CLIENT PAUSE`.
+    /// Whether the session waits for the end of a `CLIENT PAUSE`.
     pub(crate) fn is_paused(&self) -> bool {
         self.state == State::Paused
     }

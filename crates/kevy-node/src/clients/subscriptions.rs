@@ -35,7 +35,7 @@ const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::ShardChannel]
 /// A message on its way. Copying it copies references to the bytes.
 #[derive(Clone, Debug)]
 pub struct Publication {
-    /// Where it is published.
+    /// Where the message is published.
     pub channel: Bytes,
     /// What is published.
     pub message: Bytes,

@@ -75,7 +75,8 @@ impl Durability {
         !self.backups.is_empty()
     }
 
-    /// Goes on with all backups. Once a turn, without a latch. Returns the sessions that must be closed.
+    /// Continues all backups. Called once per turn, without a latch. Returns the sessions that must
+    /// be closed.
     pub(crate) fn drive_backups(
         &mut self,
         env: &mut Env,

@@ -181,7 +181,7 @@ impl Log {
         entry.freeze()
     }
 
-    /// Counts an entry with effects of so many bytes, and makes room for it.
+    /// Counts an entry with effects of the given number of bytes, and makes room for it.
     fn begin_entry(&mut self, bytes: usize) {
         self.journal.count_entry();
         self.journal.reserve(bytes);

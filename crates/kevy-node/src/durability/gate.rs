@@ -121,7 +121,8 @@ impl Durability {
         self.release_output(env, stores, clients, slot, authority)
     }
 
-    /// Lets go of the output that need not wait any longer. Once a turn. Returns the sessions that must be closed.
+    /// Lets go of the output that need not wait any longer. Called once per turn. Returns the
+    /// sessions that must be closed.
     pub(crate) fn open_gate(
         &mut self,
         env: &mut Env,

@@ -29,7 +29,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// What a shard knows of the start.
 #[derive(Debug)]
 pub(super) struct Start {
-    /// By shard: it knows that the log is open.
+    /// For each shard: it knows that the log is open.
     ready: Vec<bool>,
     /// This shard knows that the log is open.
     is_open: bool,

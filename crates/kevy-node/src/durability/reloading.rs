@@ -37,7 +37,7 @@ pub(crate) struct Reload {
 enum Step {
     /// A snapshot is to be taken.
     Wanted,
-    /// A snapshot is being taken; so many had been completed before.
+    /// A snapshot is being taken. The number counts the snapshots completed before it.
     Saving(u64),
     /// No snapshot may be under way.
     Saved,
@@ -106,7 +106,8 @@ impl Log {
         self.snapshots.report.saves + self.snapshots.report.rewrites
     }
 
-    /// Goes on towards reading the files. Once a turn, and when an operation has ended. `is_in_use`: replication walks over the keys, or replaces them.
+    /// Advances a reload of the files. Called once per turn, and when an operation has ended.
+    /// `is_in_use`: replication walks over the keys, or replaces them.
     pub(crate) fn drive_reload(&mut self, env: &mut Env, is_in_use: bool) {
         let is_saving = self.is_saving() || is_in_use;
         let completed = self.snapshots_completed();

@@ -95,8 +95,8 @@ impl Log {
         self.replicated = awaits.then(Replicated::default);
     }
 
-    /// Lets what waited for replicas go on. `acknowledged` gives the last entry that so many replicas have, durably or not.
-    /// Returns whether a write has waited for too long.
+    /// Releases what waited for replicas. `acknowledged` gives the last entry that a given number
+    /// of replicas have, durably or not. Returns whether a write has waited for too long.
     pub(crate) fn note_replicated(
         &mut self,
         env: &Env,

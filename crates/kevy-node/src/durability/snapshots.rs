@@ -110,7 +110,7 @@ impl Log {
         control.callers.extend(caller);
     }
 
-    /// What is known of the snapshots and the log, after so many `changes` of all stores.
+    /// Reports on the snapshots and the log. `changes` counts the changes of all stores.
     pub(super) fn save_report(&self, env: &Env, changes: u64) -> SaveReport {
         let control = &self.snapshots;
         let (log_bytes, base_bytes) = self.journal.sizes();
@@ -276,7 +276,8 @@ impl Log {
         }
     }
 
-    /// Looks whether a snapshot is due after so many `changes`. Derived effects have read `derived_bytes` since the last call.
+    /// Requests a snapshot if one is due, given the count of `changes`. Derived effects have read
+    /// `derived_bytes` since the last call.
     pub(super) fn want_snapshot_if_due(&mut self, env: &Env, changes: u64, derived_bytes: u64) {
         self.journal.count_derived_bytes(derived_bytes);
         let report = self.save_report(env, changes);

@@ -8,8 +8,9 @@ use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 
-/// After a first scope was taken back, the last primary may have writes that no other member has: it accepted them until its lease
-/// ended. The others give it so many times `down_after` to come back.
+/// After a first scope was taken back, the last primary may have writes that no other member has:
+/// it accepted them until its lease ended. The others give it this many times `down_after` to come
+/// back.
 const TAKE_BACK_PATIENCE: u32 = 12;
 
 #[derive(Debug)]

@@ -76,7 +76,8 @@ impl Elector {
         }
     }
 
-    /// Keeps what replicas outside the group are told up to date. Once a turn, before anything is sent.
+    /// Keeps what replicas outside the group are told up to date. Called once per turn, before
+    /// anything is sent.
     pub(crate) fn describe_members(&self, cx: &mut Context<'_>) {
         let peers = self.members();
         let address_of = |index: usize| {

@@ -215,7 +215,7 @@ impl Shard {
         self.resume(slot);
     }
 
-    /// Goes on with the requests of a session that waited.
+    /// Continues the requests of a session that waited.
     fn resume(&mut self, slot: Slot) {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;

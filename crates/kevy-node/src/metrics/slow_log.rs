@@ -19,7 +19,7 @@ const MAX_ENTRIES: u64 = 1 << 20;
 pub struct SlowRequest {
     /// Its number; they rise and never repeat while the process lives.
     pub id: u64,
-    /// When it was over.
+    /// When the command was over.
     pub at: UnixMillis,
     /// How long it took, in microseconds.
     pub micros: u64,

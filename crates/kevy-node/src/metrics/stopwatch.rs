@@ -37,7 +37,7 @@ pub(crate) enum Speed {
 pub(crate) struct Stopwatch {
     /// The command at work, by its number in the command table.
     current: usize,
-    /// Whether it is to be measured alone.
+    /// Whether the command is to be measured alone.
     alone: bool,
     /// The last reading.
     mark: Instant,

@@ -48,7 +48,7 @@ impl Replication {
         !(self.follows_redis() && self.is_replica())
     }
 
-    /// Shortens the backlog to its limit, and to what full syncs need. Once a turn.
+    /// Shortens the backlog to its limit, and to what full syncs need. Called once per turn.
     pub(super) fn trim_backlog(&mut self, env: &Env, log: &mut Log) {
         self.disk.limit_bytes = if self.keeps_backlog() {
             backlog_bytes(env) as u64

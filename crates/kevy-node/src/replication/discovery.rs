@@ -76,7 +76,8 @@ impl Discovery {
 }
 
 impl Replication {
-    /// On a member: keeps what outside replicas are told up to date. Once a turn, before anything is sent.
+    /// On a member: keeps what outside replicas are told up to date. Called once per turn, before
+    /// anything is sent.
     pub(crate) fn describe_members(
         &mut self,
         env: &Env,
@@ -180,7 +181,8 @@ impl Replication {
         }
     }
 
-    /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
+    /// On an outside replica: looks for the primary while the upstream is none. A change of role
+    /// goes first. Called once per turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
         if env.id() == ShardId(0) {
             self.source.set_identity(env.identity());

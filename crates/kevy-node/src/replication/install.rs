@@ -65,7 +65,8 @@ impl IncomingKeys {
         self.fault = read.err();
     }
 
-    /// The last chunk has arrived, and the stores have `loaded` so many keys, or could not apply a request. Returns the libraries.
+    /// The last chunk has arrived, and `loaded` is the number of keys that the stores loaded, or
+    /// their error. Returns the libraries.
     fn finish(self, loaded: Result<u64, String>) -> Result<Vec<RequestBuffer>, String> {
         self.fault.map_or(Ok(()), Err)?;
         let found = loaded.map_err(|request| format!("cannot apply the command {request}"))?;

@@ -45,7 +45,7 @@ struct Link {
     is_announced: bool,
     /// Backpressure has stopped reading, so the socket may hold unread bytes.
     is_unread: bool,
-    /// It is closed once its output is sent.
+    /// The connection is closed once its output is sent.
     is_closing: bool,
 }
 

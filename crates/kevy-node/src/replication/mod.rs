@@ -129,7 +129,8 @@ pub(crate) struct Replication {
     is_partially_synced: bool,
     /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
     is_diverged: bool,
-    /// It has started with a copy that was repaired or set aside, and has not caught up since.
+    /// The node has started with a copy that was repaired or set aside, and has not caught up
+    /// since.
     is_incomplete: bool,
     /// The node serves no reads, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
@@ -195,7 +196,7 @@ pub(crate) struct CatchUp {
 enum Role {
     /// Its own clients write.
     Primary,
-    /// It follows a primary.
+    /// The node follows a primary.
     Replica(Box<Following>),
 }
 
@@ -323,7 +324,7 @@ impl Replication {
         self.source.last_offset()
     }
 
-    /// The last entry that so many replicas have applied, or made durable.
+    /// The last entry that at least `replicas` replicas have applied, or made durable.
     pub(crate) fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
         self.source.acknowledged_offset(replicas, durably)
     }
@@ -351,7 +352,8 @@ impl Replication {
         }
     }
 
-    /// Hands the time and the progress of the log to the machines. Once a turn. `has_waits`: a client is in `WAIT`.
+    /// Hands the time and the progress of the log to the machines. Called once per turn.
+    /// `has_waits`: a client is in `WAIT`.
     pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         let now = cx.env.now().monotonic;
         if self.source.deadline().is_some_and(|at| at <= now) {

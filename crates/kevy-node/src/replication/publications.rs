@@ -22,7 +22,7 @@ pub(super) struct Relaying {
 }
 
 impl Replication {
-    /// Delivers the publications that are due. Once a turn.
+    /// Delivers the publications that are due. Called once per turn.
     pub(crate) fn drive_publications(&mut self, cx: &mut Context<'_>) {
         let is_wanted = cx.env.has_scopes() || self.source.relays_publications();
         cx.clients.set_relaying(is_wanted);

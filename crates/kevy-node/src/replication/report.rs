@@ -39,7 +39,7 @@ pub enum Standing {
     Alone,
     /// A primary, which accepts writes.
     Primary,
-    /// It follows a primary.
+    /// The node follows a primary.
     Replica {
         /// The primary; `None` while none is elected.
         upstream: Option<Upstream>,

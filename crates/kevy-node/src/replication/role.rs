@@ -50,13 +50,13 @@ impl NodeRole {
         self.0 & Self::IS_REPLICA != 0
     }
 
-    /// Whether it follows a Redis, or a server that may turn out to be one.
+    /// Whether the node follows a Redis, or a server that may turn out to be one.
     #[inline]
     pub(crate) fn follows_redis(self) -> bool {
         self.0 & Self::FOLLOWS_REDIS != 0
     }
 
-    /// Whether it writes nothing by itself: it follows a primary, or is about to.
+    /// Whether the node writes nothing by itself: it follows a primary, or is about to.
     #[inline]
     pub(crate) fn writes_nothing(self) -> bool {
         self.0 & (Self::IS_REPLICA | Self::FOLLOWS_REDIS | Self::IS_FENCED) != 0
@@ -68,12 +68,13 @@ impl NodeRole {
         self.0 & Self::IS_HIDDEN != 0
     }
 
-    /// Whether it has started with a copy that was repaired or set aside, and has not caught up since.
+    /// Whether the node has started with a copy that was repaired or set aside, and has not caught
+    /// up since.
     pub(super) fn is_incomplete(self) -> bool {
         self.0 & Self::IS_INCOMPLETE != 0
     }
 
-    /// Whether it gets no writes from the primary that it follows.
+    /// Whether the node gets no writes from the primary that it follows.
     pub(crate) fn is_link_down(self) -> bool {
         self.0 & Self::IS_LINK_DOWN != 0
     }
@@ -83,7 +84,7 @@ impl NodeRole {
         self.0 & Self::IS_HALTED != 0
     }
 
-    /// Whether it is a replica that has not had everything since its start.
+    /// Whether the node is a replica that has not had everything since its start.
     pub(crate) fn was_never_current(self) -> bool {
         self.0 & Self::WAS_NEVER_CURRENT != 0
     }

@@ -46,7 +46,7 @@ impl Spool {
     /// Takes what the link has handed out.
     ///
     /// # Errors
-    /// Why the snapshot cannot be loaded into so many databases.
+    /// Why the snapshot cannot be loaded into the given number of databases.
     pub(super) fn receive(&mut self, work: &Work, databases: u32) -> Result<(), String> {
         match (work, &mut self.phase) {
             (Work::SnapshotBegin, _) => {

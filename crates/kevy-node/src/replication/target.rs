@@ -30,7 +30,8 @@ impl Target {
         }
     }
 
-    /// Whether it has every entry. If its address is not one that `ROLE` prints, all replicas with its port must have.
+    /// Whether the target has every entry. If its address is not one that `ROLE` prints, all
+    /// replicas with its port must have.
     pub(super) fn has_everything(&mut self, replicas: &[ReplicaStatus]) -> bool {
         if self.ids.is_empty() {
             let is_exact = |replica: &ReplicaStatus| {

@@ -261,7 +261,7 @@ impl Scoping {
         self.control = Some(control);
     }
 
-    /// Goes on with scopes: once a turn.
+    /// Continues scopes: once a turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
         self.confirm_flushes(cx);
         if let Some(control) = &mut self.control {

@@ -17,7 +17,7 @@ const PASS_ON_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Waits {
-    /// By scope.
+    /// One entry for each scope.
     scopes: Vec<Change>,
     /// The latest deadlines over all scopes.
     latest: Change,

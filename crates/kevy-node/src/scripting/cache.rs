@@ -29,7 +29,7 @@ pub(crate) struct Script {
     /// The flags in the script's shebang line, if it has one.
     pub(crate) flags: Option<ScriptFlags>,
     pub(crate) analysis: Analysis,
-    /// It came by `SCRIPT LOAD`, so its clients may have no text to send again.
+    /// The script came by `SCRIPT LOAD`, so its clients may have no text to send again.
     is_loaded: bool,
     arrival: u64,
 }

@@ -20,7 +20,7 @@ pub(crate) enum Confinement {
 pub(crate) struct Analysis {
     pub(crate) confinement: Confinement,
     pub(crate) may_loop: bool,
-    /// It is likely to allocate far more than its request has bytes. Only a hint.
+    /// The script is likely to allocate far more than its request has bytes. Only a hint.
     pub(crate) may_amplify: bool,
 }
 

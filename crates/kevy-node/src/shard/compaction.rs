@@ -7,7 +7,7 @@ use kevy_engine::keyspace::Compaction;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// The waste that is always tolerated: a part of what is held, and so many bytes more.
+/// The waste that is always tolerated: a part of what is held, and this many bytes more.
 const TOLERATED: (u64, u64) = (10, 8 << 20);
 /// A process that has outgrown `maxmemory` tolerates only this part of it.
 const LIMIT_PART: u64 = 64;
@@ -15,7 +15,7 @@ const LIMIT_PART: u64 = 64;
 const PROGRESS_PART: u64 = 64;
 /// The shortest and the longest pause between passes. Freed pages take the shortest to show in the size of the process.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(1000));
-/// After a step the shard waits so many times as long as it took.
+/// After a step the shard waits this many times as long as it took.
 const STEP_PAUSE_FACTOR: u32 = 3;
 
 /// The memory of the process, in bytes.
@@ -93,7 +93,7 @@ impl Compactor {
         self.pass = Some((pass, now + took * (1 + STEP_PAUSE_FACTOR)));
     }
 
-    /// The pass has ended, and has moved so many of the shard's bytes.
+    /// The pass has ended, and has moved the given number of of the shard's bytes.
     pub(super) fn note_end(&mut self, now: Instant, moved_bytes: u64, keyspace_bytes: u64) {
         let is_converging = self
             .last

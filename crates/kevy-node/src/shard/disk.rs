@@ -170,7 +170,7 @@ impl Shard {
         self.with_replication(|_, _| {});
     }
 
-    /// Looks how far replicas are: what waited for them goes on. Once a turn.
+    /// Looks how far replicas are: what waited for them goes on. Called once per turn.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
         let Some(is_primary) = self.replication.as_deref().map(|of| !of.is_replica()) else {
@@ -208,7 +208,7 @@ impl Shard {
         });
     }
 
-    /// Goes on with backups, and with what shard 0 does with the data directory. Once a turn.
+    /// Continues backups, and with what shard 0 does with the data directory. Called once per turn.
     pub(super) fn drive_dumps(&mut self) {
         if self.durability.has_backups() {
             self.stores.release();

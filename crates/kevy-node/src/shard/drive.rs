@@ -27,7 +27,8 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
-/// After a read of so many bytes the shard asks for the spread again, since a turn of deep pipelines can take long.
+/// After a read of this many bytes the shard asks for the spread again, since a turn of deep
+/// pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
 /// How often a turn writes the log before it sends its replies: for itself, and for the shards that came meanwhile.
 const WRITES_PER_TURN: usize = 2;

@@ -55,7 +55,7 @@ pub enum Event {
     ShutdownRequested,
     /// An operation on a file has ended.
     Disk {
-        /// What it was for.
+        /// What the operation was for.
         task: DiskTask,
         /// How it ended.
         result: DiskResult,

@@ -94,7 +94,7 @@ impl Shard {
         self.unpause();
     }
 
-    /// Goes on towards reading the files again.
+    /// Advances a reload of the data files.
     pub(super) fn drive_reload(&mut self) {
         let is_in_use = self.replication_uses_snapshot();
         self.with_own_log(|log, env, _| log.drive_reload(env, is_in_use));

@@ -73,7 +73,7 @@ impl Shard {
         self.metrics.stats().compaction.is_running = memory.deadline().is_some();
     }
 
-    /// Takes a step of the pass that is under way, if one is due. Once a turn.
+    /// Takes a step of the pass that is under way, if one is due. Called once per turn.
     pub(super) fn continue_compaction(&mut self) {
         let now = self.env.now().monotonic;
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {

@@ -26,9 +26,9 @@ pub trait Receiver: Debug + Send {
 /// Whether clients can use a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Why it should get no clients, if it should not.
+    /// Why the node should get no clients, if it should not.
     pub not_ready: Option<String>,
-    /// Why it is not a primary that accepts writes, if it is not.
+    /// Why the node is not a primary that accepts writes, if it is not.
     pub not_primary: Option<String>,
 }
 
@@ -47,7 +47,8 @@ pub struct Durations {
 pub(super) struct Reporting {
     receiver: Box<dyn Receiver>,
     figures_due: Instant,
-    /// It has been a primary or has followed one. It stays ready through a failover, since it still answers reads.
+    /// The node has been a primary or has followed one. It stays ready through a failover, since it
+    /// still answers reads.
     has_joined: bool,
 }
 

@@ -24,7 +24,7 @@ impl Shard {
             .is_some_and(Replication::uses_snapshot)
     }
 
-    /// Goes on with reloads and snapshots. Once a turn.
+    /// Continues reloads and snapshots. Called once per turn.
     #[inline]
     pub(super) fn drive_snapshots(&mut self) {
         if self.durability.is_walk_due(self.env.now().monotonic) {
@@ -121,7 +121,7 @@ impl Shard {
         });
     }
 
-    /// Goes on with snapshots for replicas. Once a turn.
+    /// Continues snapshots for replicas. Called once per turn.
     pub(super) fn drive_full_syncs(&mut self) {
         let Some(replication) = self.replication.as_deref_mut() else {
             return;

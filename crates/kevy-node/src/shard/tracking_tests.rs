@@ -237,7 +237,7 @@ fn parse(bytes: &mut &[u8]) -> Option<Value> {
 enum Request {
     /// The values of these keys.
     Read(Vec<String>),
-    /// Nothing, but it has itself changed these keys.
+    /// Nothing, but the client has itself changed these keys.
     Write(Vec<String>),
     /// The values of these keys, in the last reply of a transaction; queued before.
     Exec(Vec<String>),

@@ -49,7 +49,7 @@ impl Shard {
         }
     }
 
-    /// Once a turn. The replies to this shard's own clients leave in the same turn.
+    /// Called once per turn. The replies to this shard's own clients leave in the same turn.
     #[inline]
     pub(super) fn review_waits(&mut self) {
         if !self.lifecycle.waits.is_empty() {

@@ -32,9 +32,10 @@ const STALLED: u8 = 2;
 #[derive(Debug)]
 pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
-    /// By store: how often the present holder of its latch was found there, up to [`STALLED`].
+    /// For each store: how often the present holder of its latch was found there, up to
+    /// [`STALLED`].
     stalled: Box<[AtomicU8]>,
-    /// By store: how many of its queued parts and running units may take long.
+    /// For each store: how many of its queued parts and running units may take long.
     long_work: Box<[CachePadded<AtomicU32>]>,
 }
 

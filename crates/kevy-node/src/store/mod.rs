@@ -60,7 +60,7 @@ pub(crate) use watermark::{Dependencies, StreamProgress, UnstableKeys};
 pub(crate) struct Stores {
     own: ShardId,
     shared: Arc<SharedStores>,
-    /// By shard.
+    /// One entry for each shard.
     latches: Vec<Latch>,
     /// The stores that the unit at work uses, and those whose latches are to be released.
     held: Vec<ShardId>,

@@ -16,7 +16,8 @@ pub(crate) struct OrderedSlots {
     counters: Box<[AtomicU32]>,
     /// A key for which a pop waits has got another type. The pop must then look at all of its keys, which may fail it.
     has_wrong_type: AtomicBool,
-    /// By store: connections that were served without it, and may still be queued there. Its owner takes them in each cron.
+    /// For each store: connections that were served without it, and may still be queued there. Its
+    /// owner takes them in each cron.
     served: Box<[Mutex<Vec<ConnectionId>>]>,
 }
 

@@ -19,7 +19,7 @@ type Lock = Arc<Mutex<CachePadded<()>>>;
 #[derive(Debug)]
 pub(super) struct Permit {
     whole: Lock,
-    /// By shard.
+    /// One entry for each shard.
     shares: Box<[Lock]>,
 }
 

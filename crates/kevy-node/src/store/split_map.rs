@@ -5,7 +5,7 @@ use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 use std::hash::BuildHasher;
 
-/// Above so many entries for each segment, one segment is split.
+/// Above this many entries for each segment, one segment is split.
 const SEGMENT_ENTRIES: usize = 1024;
 /// How many segments one step merges or frees.
 const SEGMENTS_PER_STEP: usize = 4;

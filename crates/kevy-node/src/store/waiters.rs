@@ -39,7 +39,8 @@ pub(crate) struct BlockedRequest {
 pub(crate) enum Needs {
     /// The store of all its keys.
     Store,
-    /// It pops from one of several stores. Its other keys are empty as long as it waits, because whoever writes them has the permit too.
+    /// The waiter pops from one of several stores. Its other keys are empty as long as it waits,
+    /// because whoever writes them has the permit too.
     Permit,
     AllStores,
 }

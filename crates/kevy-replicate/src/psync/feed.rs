@@ -77,13 +77,15 @@ impl Applicant {
         self
     }
 
-    /// Whether it has said that it knows them, or has loaded a dump with them.
+    /// Whether the replica has announced support for field deadlines, or has loaded a dump with
+    /// them.
     #[doc(hidden)]
     pub fn knows_field_deadlines(&self) -> bool {
         self.knows_field_deadlines == Some(true)
     }
 
-    /// Whether it must not get a dump with such deadlines: it would discard its copy, and then perhaps fail to load this one.
+    /// Whether the replica must not get a dump with such deadlines: it would discard its copy, and
+    /// then perhaps fail to load this one.
     pub fn may_lack_field_deadlines(&self) -> bool {
         self.knows_field_deadlines == Some(false)
     }
@@ -120,7 +122,7 @@ pub struct ReplicaReport {
     pub address: (String, u16),
     /// `send_bulk` or `online`.
     pub state: &'static str,
-    /// What it has acknowledged.
+    /// What the replica has acknowledged.
     pub offset: u64,
     /// How many bytes of writes it lacks. Those that are not in the stream yet count as 1.
     pub lag_bytes: u64,
@@ -139,7 +141,7 @@ pub struct Feed {
     /// Where the last writes end, and the last with deadlines of hash fields.
     writes_end: u64,
     field_deadlines_end: u64,
-    /// By store: its segments of cuts that have not reached all stores.
+    /// For each store: its segments of cuts that have not reached all stores.
     segments: Vec<VecDeque<Segment>>,
     /// For each of those cuts: the messages that were published before it.
     cuts: VecDeque<BytesMut>,
@@ -150,7 +152,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// An empty stream of so many stores.
+    /// An empty stream of the given number of stores.
     pub fn new(stores: u16, rng: &mut Rng, now: Instant) -> Self {
         Self {
             random: format!("{:016x}{:015x}", rng.next_u64(), rng.next_u64() >> 4),

@@ -384,7 +384,8 @@ impl Psync {
         }
     }
 
-    /// Whether it neither connects nor hands anything out, and all that it has handed out is logged.
+    /// Whether the follower neither connects nor hands anything out, and all that it has handed out
+    /// is logged.
     pub fn is_at_rest(&self) -> bool {
         matches!(self.state, State::Stopped | State::Halted)
             && self
@@ -392,7 +393,7 @@ impl Psync {
                 .is_none_or(|bytes| bytes <= self.logged_bytes)
     }
 
-    /// Whether it has met something that cannot be applied.
+    /// Whether the follower has met something that cannot be applied.
     pub fn is_halted(&self) -> bool {
         matches!(self.state, State::Halted)
     }

@@ -42,7 +42,7 @@ pub struct Status {
     pub down_for: Option<Duration>,
     /// Why the link last failed, unless it has recovered.
     pub error: Option<String>,
-    /// Whether it has stopped for good.
+    /// Whether the follower has stopped for good.
     pub is_halted: bool,
 }
 

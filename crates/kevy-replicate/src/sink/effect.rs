@@ -72,9 +72,9 @@ pub enum SinkReport {
     },
     /// The primary has another number of shards.
     ShardsMismatch {
-        /// How many it has.
+        /// The primary's number of shards.
         primary: u16,
-        /// How many there are here.
+        /// This replica's number of shards.
         replica: u16,
     },
     /// Entries are missing.

@@ -57,7 +57,7 @@ pub struct PartNotice {
 
 /// What an entry means for holding back.
 pub(super) enum Class {
-    /// It concerns this shard alone.
+    /// The entry concerns this shard alone.
     Plain,
     Part {
         id: TransactionId,

@@ -373,7 +373,7 @@ impl Sink {
         self.aim
     }
 
-    /// Whether it follows nobody.
+    /// Whether the sink follows nobody.
     pub fn is_stopped(&self) -> bool {
         matches!(self.state, State::Stopped)
     }

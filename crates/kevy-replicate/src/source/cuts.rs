@@ -10,7 +10,7 @@ impl Source {
         self.offers_cuts = true;
     }
 
-    /// Whether it leads, and has cuts.
+    /// Whether the source leads, and has cuts.
     pub fn makes_cuts(&self) -> bool {
         self.offers_cuts && matches!(self.role, Role::Leads)
     }

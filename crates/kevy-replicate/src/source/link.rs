@@ -42,7 +42,7 @@ pub(super) enum LinkState {
     },
     /// The replica gets entries as they are written.
     Live,
-    /// It is about to be closed: nothing it says counts any more.
+    /// The connection is about to be closed: nothing it says counts any more.
     Closing,
 }
 
@@ -97,7 +97,7 @@ pub(super) struct Link {
     pub(super) replica: Option<SlotKey>,
     /// The first entry that has not been handed to the connection.
     pub(super) next: u64,
-    /// The same for cuts, if it gets them.
+    /// The next cut to send, if the replica gets cuts.
     pub(super) next_cut: Option<u64>,
     /// Entries from `next` on that the owner has read from its log. The owner bounds them by how far it reads ahead.
     pub(super) supplied: Backlog,
@@ -106,7 +106,7 @@ pub(super) struct Link {
     /// What has been handed to the connection and not been taken: a bounded batch, an entry, or chunks of a snapshot.
     pub(super) outgoing: VecDeque<Bytes>,
     pub(super) outgoing_bytes: usize,
-    /// When it last said something.
+    /// When the replica last said something.
     pub(super) heard_at: Instant,
     pub(super) beat_at: Instant,
     /// A heartbeat is due; on a connection that takes nothing they do not pile up.
@@ -114,7 +114,8 @@ pub(super) struct Link {
     pub(super) snapshot_attempts: u32,
     /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
     pub(super) synced_bytes: Option<usize>,
-    /// It has said nothing since it fell out of the backlog. It may be hung although its socket takes bytes, so it gets no reserve.
+    /// The replica has said nothing since it fell out of the backlog. It may be hung although its
+    /// socket takes bytes, so it gets no reserve.
     pub(super) is_suspect: bool,
     /// How many heartbeats have been due since it last took bytes.
     pub(super) stalled_beats: u32,
@@ -164,7 +165,7 @@ impl Link {
         self.outgoing.push_back(bytes);
     }
 
-    /// Whether it follows the stream or is about to.
+    /// Whether the replica follows the stream or is about to.
     pub(super) fn is_accepted(&self) -> bool {
         !matches!(self.state, LinkState::Greeting | LinkState::Closing)
     }

@@ -11,9 +11,9 @@ use kevy_proto::replication::Epoch;
 /// What the owner's log holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Logged {
-    /// It has all entries from this offset on.
+    /// The log has all entries from this offset on.
     pub first: u64,
-    /// It keeps some of them only because of [`Source::sync_reserve`].
+    /// The log keeps some of them only because of [`Source::sync_reserve`].
     pub uses_reserve: bool,
 }
 

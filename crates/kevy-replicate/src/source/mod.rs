@@ -102,7 +102,7 @@ pub enum SourceEvent {
         replica: String,
         /// The offset in its handshake.
         offset: u64,
-        /// Whether it continues from there; else it gets a snapshot.
+        /// Whether the replica continues from there; else it gets a snapshot.
         continues: bool,
     },
     /// What a replica has beyond the common offset was written by a primary that was deposed or has forgotten it. It will be

@@ -39,17 +39,17 @@ struct Progress<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub(super) link: Option<LinkId>,
-    /// What it said it has applied of this history, on this connection.
+    /// What the replica said it has applied of this history, on this connection.
     acked: u64,
     durable: u64,
-    /// When it last acknowledged anything.
+    /// When the replica last acknowledged anything.
     pub(super) heard_at: Option<Instant>,
     freshness: Freshness,
     pub(super) gone_at: Option<Instant>,
     port: Option<u16>,
-    /// It has said that it is no member of a cluster.
+    /// The replica has said that it is no member of a cluster.
     pub(super) is_outside: bool,
-    /// It cannot apply effects that compute a key from others.
+    /// The replica cannot apply effects that compute a key from others.
     pub(super) needs_values: bool,
     /// The replica's member name. Earlier releases do not send it.
     pub(super) member: Option<NodeId>,

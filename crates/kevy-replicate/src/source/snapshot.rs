@@ -14,7 +14,8 @@ pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
 /// How often a snapshot may be outrun by the backlog before the connection is closed.
 pub const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
-/// After so many heartbeats without taking a byte, a replica no longer holds up the snapshot of others.
+/// After this many heartbeats without taking a byte, a replica no longer holds up the snapshot of
+/// others.
 const STALLED_BEATS: u32 = 4;
 
 /// No snapshot is under way for this connection: it went, or the snapshot was outrun.

@@ -46,7 +46,7 @@ impl Pair {
         }
     }
 
-    /// Writes so many entries to each stream, and takes a cut.
+    /// Writes the given number of entries to each stream, and takes a cut.
     fn write(&mut self, counts: [u64; 2]) {
         self.cuts += 1;
         for (source, count) in self.sources.iter_mut().zip(counts) {

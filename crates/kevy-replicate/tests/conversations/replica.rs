@@ -364,7 +364,7 @@ fn a_full_buffer_pauses_reading_and_is_reported() {
     }
     let seen = effects_of(&mut sink);
     assert_eq!(seen.iter().filter(|e| **e == SinkEffect::Full).count(), 1);
-    // Not reading is not the primary's silence.
+    // The time in which the replica does not read does not count as the primary's silence.
     (1..200).for_each(|second| sink.handle_timeout(seconds(second)));
     assert_eq!(effects_of(&mut sink), []);
     let SinkEffect::Part(notice) = &seen[0] else {

@@ -87,7 +87,7 @@ pub(crate) struct Replica {
     pub(crate) sink: Sink,
     pub(crate) state: Vec<Bytes>,
     new_state: Option<BytesMut>,
-    /// Whether it takes its time to apply entries and to put snapshots in place.
+    /// Whether the replica takes its time to apply entries and to put snapshots in place.
     pub(crate) lazy: bool,
     to_apply: Vec<Incoming>,
     to_install: bool,

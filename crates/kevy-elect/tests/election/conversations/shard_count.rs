@@ -5,7 +5,8 @@ use crate::cluster::id;
 use kevy_proto::election::{Message, Positions, ShardPosition, Standing};
 use kevy_proto::replication::Epoch;
 
-/// Member 2 tells member 0 that it leads epoch 9, with so many shards of so many entries. Returns what member 0 would adopt.
+/// Member 2 tells member 0 that it leads epoch 9, with the given number of shards of the given
+/// number of entries. Returns what member 0 would adopt.
 fn announce(table: &mut Table, shards: usize, offset: u64) -> Option<u16> {
     let mut said = table.said.iter().rev();
     let mut envelope = said

@@ -258,7 +258,7 @@ fn another_member_stands_if_the_best_candidate_is_not_heard() {
     table.stalled.extend([(2, 0), (3, 0), (4, 0)]);
     table.pass(500);
     table.cluster.crash(0);
-    // b is furthest, hears all, and is heard by nobody.
+    // b has the best copy and hears everybody, but nobody hears b.
     table.cut.extend((0..5).map(|other| (1, other)));
     // It hears them say that they are free, so it counts as one that could stand until it is down.
     table.until(14_000, |table| table.primary().is_some());

@@ -57,7 +57,8 @@ pub(super) fn places_in(
     found
 }
 
-/// Stores the places found; with their distances in units of so many metres for scores, if that is given.
+/// Stores the places found; with their distances in units of the given number of metres for scores,
+/// if that is given.
 pub(super) fn store_found(
     cx: &mut Context<'_>,
     (key, event): (&[u8], &'static str),

@@ -17,7 +17,7 @@ pub(super) struct Polygon {
 }
 
 impl Polygon {
-    /// Reads the number of vertices, and so many pairs of longitude and latitude.
+    /// Reads the number of vertices, and that many pairs of longitude and latitude.
     pub(super) fn parse(args: Args<'_>) -> Result<Self, ErrorReply> {
         let count =
             parse_i64(args.at(0)).ok_or(ErrorReply::text("ERR invalid number of vertices"))?;

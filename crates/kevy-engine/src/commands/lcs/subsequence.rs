@@ -11,9 +11,9 @@ use core::ops::RangeInclusive;
 /// A run of equal bytes within the subsequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// Where it lies in the first string.
+    /// Where the match lies in the first string.
     pub(super) first: RangeInclusive<usize>,
-    /// Where it lies in the second string.
+    /// Where the match lies in the second string.
     pub(super) second: RangeInclusive<usize>,
 }
 

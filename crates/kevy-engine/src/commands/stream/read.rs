@@ -65,7 +65,7 @@ pub(super) struct GroupOption<'a> {
     consumer: &'a [u8],
     /// Nothing becomes pending.
     noack: bool,
-    /// `CLAIM`: pending entries that are idle for so many milliseconds come before new ones.
+    /// `CLAIM`: pending entries that are idle for this many milliseconds come before new ones.
     pub(super) min_idle_ms: Option<i64>,
 }
 
@@ -353,7 +353,7 @@ impl Turn<'_> {
         reply.integer(deliveries);
     }
 
-    /// Lets an entry pend for the consumer that had been delivered so many times `before`.
+    /// Makes an entry pending for the consumer. `before` counts its earlier deliveries.
     fn assign(&mut self, group: &mut Group, id: StreamId, before: i64) {
         let pending = Pending {
             consumer: self.consumer,

@@ -84,7 +84,7 @@ impl<'a> Comparison<'a> {
             .ok_or(ErrorReply::Syntax)
     }
 
-    /// Whether it is true of a key with this value. A missing key equals nothing.
+    /// Whether the condition is true of a key with this value. A missing key equals nothing.
     pub(super) fn holds(self, value: Option<&[u8]>) -> Result<bool, ErrorReply> {
         let is_equal = match value {
             None => false,

@@ -17,7 +17,7 @@ pub(super) enum Part {
     DoubleText,
     /// So many bytes.
     Bytes(u8),
-    /// A number, and these parts so many times.
+    /// A count, followed by that many repetitions of these parts.
     Each(&'static [Part]),
     /// What a module wrote: an opcode and a datum each, up to opcode 0.
     ModuleData,

@@ -18,9 +18,9 @@ pub struct Fault {
 /// What is wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// It does not begin as an RDB file does.
+    /// The file does not begin as an RDB file does.
     NotRdb,
-    /// It is of this version: older than 2, or none that its magic can have.
+    /// The file is of this version: older than 2, or none that its magic can have.
     Version(u16),
     /// No record begins with this byte.
     UnknownRecord(u8),
@@ -32,7 +32,8 @@ pub enum FaultKind {
     Damaged,
     /// A value does not hold what it must.
     DamagedValue(Kind),
-    /// A record of at least so many bytes; more than [`LONGEST_RECORD_BYTES`](super::LONGEST_RECORD_BYTES) are not read.
+    /// A record of at least this many bytes; more than
+    /// [`LONGEST_RECORD_BYTES`](super::LONGEST_RECORD_BYTES) are not read.
     TooLong(u64),
     /// The file ends before it says that it does.
     Truncated,

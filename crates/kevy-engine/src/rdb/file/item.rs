@@ -34,7 +34,7 @@ pub enum Item<'a> {
     Sizes {
         /// The number of all keys.
         keys: u64,
-        /// Those with a deadline.
+        /// The number of keys with a deadline.
         with_deadline: u64,
     },
     /// How many keys a slot of the database has, of a cluster's node.
@@ -43,7 +43,7 @@ pub enum Item<'a> {
         slot: u64,
         /// All its keys.
         keys: u64,
-        /// Those with a deadline.
+        /// The number of keys with a deadline.
         with_deadline: u64,
     },
     /// A library of functions, as code.
@@ -68,7 +68,7 @@ pub enum Item<'a> {
 pub struct KeyItem<'a> {
     /// Its name.
     pub key: Cow<'a, [u8]>,
-    /// What it holds.
+    /// What the key holds.
     pub value: Decoded<'a>,
     /// The key's deadline, which may have passed.
     pub deadline: Option<UnixMillis>,

@@ -102,7 +102,8 @@ impl FileWriter {
         put_string(&mut self.out, code);
     }
 
-    /// Begins database 0, of so many keys, so many of them with a deadline. They are what Redis makes its tables for.
+    /// Begins database 0, which has `keys` keys, `with_deadline` of them with a deadline. Redis
+    /// sizes its tables by these counts.
     pub fn database(&mut self, keys: u64, with_deadline: u64) {
         self.numbered_database(0, keys, with_deadline);
     }

@@ -22,7 +22,7 @@ pub const LATEST_DEADLINE_MS: i64 = (1 << 46) - 1;
 pub struct Field<'a> {
     /// Its name.
     pub name: &'a [u8],
-    /// What it holds.
+    /// What the field holds.
     pub value: &'a [u8],
     /// When it expires, in Unix milliseconds.
     pub deadline: Option<i64>,
@@ -78,7 +78,8 @@ impl<'a> Field<'a> {
         bytes.extend_from_slice(self.value);
     }
 
-    /// Whether it differs from `old`, which has its name, only in the bytes of the value. Those end both encodings.
+    /// Whether the field differs from `old`, which has its name, only in the bytes of the value.
+    /// Those end both encodings.
     #[inline]
     pub(super) fn has_layout_of(self, old: Field<'_>) -> bool {
         self.value.len() == old.value.len() && self.deadline == old.deadline

@@ -466,7 +466,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn elements_come_back(
+        fn elements_round_trip(
             mut scores in prop_oneof![
                 proptest::collection::vec(score(), 1..40),
                 (score(), proptest::collection::vec(0..3_u8, 1..40)).prop_map(|(base, above)| {

@@ -168,7 +168,7 @@ mod tests {
         }
 
         #[test]
-        fn decimals_come_back(thousandths: i64, scale in 0..4_usize) {
+        fn decimal_scores_round_trip(thousandths: i64, scale in 0..4_usize) {
             let score = (thousandths >> 12) as f64 / SCALES[scale];
             prop_assert_eq!(round_trip(score).to_bits(), score.to_bits());
         }

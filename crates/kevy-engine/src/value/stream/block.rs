@@ -223,7 +223,7 @@ fn small<'a>(node: &mut impl Iterator<Item = Element<'a>>) -> Option<u32> {
     u32::try_from(node.next()?.integer()?).ok()
 }
 
-/// Copies so many elements.
+/// Copies the given number of elements.
 fn copy<'a>(
     out: &mut Vec<u8>,
     node: &mut impl Iterator<Item = Element<'a>>,
@@ -250,7 +250,7 @@ fn copy_count<'a>(out: &mut Vec<u8>, node: &mut impl Iterator<Item = Element<'a>
     copy_integer(out, node).filter(|&count| (0..=i64::from(u32::MAX)).contains(&count))
 }
 
-/// Copies an entry of a node with so many fields of its own; gives its flags.
+/// Copies an entry of a node with the given number of fields of its own; gives its flags.
 fn copy_entry<'a>(
     out: &mut Vec<u8>,
     node: &mut impl Iterator<Item = Element<'a>>,
@@ -276,7 +276,7 @@ pub struct Entry<'a> {
     /// Its id.
     pub id: StreamId,
     pub(super) deleted: bool,
-    /// Where it begins in its block.
+    /// Where the entry begins in its block.
     pub(super) place: usize,
     count: usize,
     bytes: &'a [u8],

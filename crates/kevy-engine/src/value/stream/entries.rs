@@ -34,9 +34,9 @@ pub struct Entries {
 /// Which entries `XTRIM` keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// The newest so many.
+    /// This many of the newest entries.
     Newest(u64),
-    /// Those whose id is at least this.
+    /// The entries whose id is at least this.
     From(StreamId),
 }
 

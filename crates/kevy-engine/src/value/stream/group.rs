@@ -52,9 +52,9 @@ pub struct ConsumerNumber(pub(super) u32);
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Name,
-    /// When it last asked for something, in Unix milliseconds.
+    /// When the consumer last asked for something, in Unix milliseconds.
     pub seen_ms: i64,
-    /// When it was last given an entry, in Unix milliseconds, if ever.
+    /// When the consumer was last given an entry, in Unix milliseconds, if ever.
     pub active_ms: Option<i64>,
     /// `None` until it is first given an entry.
     pending: Option<Box<Ids>>,

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 
 /// The length of a read, and about that of a write.
 const BLOCK_BYTES: usize = 1024 * 1024;
-/// The file is synced after so many bytes. A long sync would hold up the member's ballots.
+/// The file is synced after this many bytes. A long sync would hold up the member's ballots.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 pub(in crate::group) fn file_of(shape: Shape) -> String {

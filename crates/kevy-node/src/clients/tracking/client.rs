@@ -36,7 +36,7 @@ pub(crate) struct Tracking {
     pub(crate) redirect: Option<ConnectionId>,
     /// The target of the redirection is gone.
     pub(crate) is_broken: bool,
-    /// It does not hear of its own changes.
+    /// The client does not hear of its own changes.
     pub(crate) no_loop: bool,
     /// `CLIENT CACHING` was said about the next request.
     pub(crate) caching: bool,

@@ -21,7 +21,7 @@ fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
 }
 
 impl Shard {
-    /// What `maxmemory` counts for keys of so many bytes.
+    /// What `maxmemory` counts for keys of the given number of bytes.
     #[inline]
     pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
         dataset_bytes + allowance_bytes(dataset_bytes, self.durability.has_log())

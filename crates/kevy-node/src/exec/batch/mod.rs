@@ -49,11 +49,13 @@ use std::sync::atomic::AtomicBool;
 
 /// From this cost for each store on, a batch is submitted without waiting for the other connections of its turn.
 const FULL_COST: usize = 128;
-/// With so many connections to read, a turn collects their single requests in common batches. Fewer give no part worth sending.
+/// With this many connections to read, a turn collects their single requests in common batches.
+/// Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
-/// Above so many active shards a pipeline alone gives parts that cost more than they save. They pay from this cost on.
+/// Above this many active shards a pipeline alone gives parts that cost more than they save. They
+/// pay from this cost on.
 const FEW_SHARDS: u16 = 4;
 const PAYING_COST: usize = 4;
 /// How many empty batches a shard keeps for their buffers.
@@ -108,15 +110,15 @@ struct Batch {
     requests: Vec<Request>,
     /// The store of each reply to a request that was split, in order.
     sources: Vec<ShardId>,
-    /// By store; `None` while a part is away.
+    /// One entry for each store; `None` while a part is away.
     parts: Vec<Option<Box<Part>>>,
     /// The stores whose parts are not empty.
     stores: Vec<ShardId>,
     /// How many parts are away.
     missing: usize,
-    /// What it costs beyond one lookup for each request.
+    /// What the batch costs beyond one lookup for each request.
     extra_cost: usize,
-    /// It has a request that is refused at `maxmemory`.
+    /// The batch has a request that is refused at `maxmemory`.
     grows: bool,
     /// The version of the script cache before the batch's first script was selected.
     script_version: Option<u64>,
@@ -164,7 +166,7 @@ enum Reply {
     Whole(ShardId),
     /// The joined replies of this many stores.
     Joined(Join, u16),
-    /// All that precedes the replies of a transaction of so many commands.
+    /// All that precedes the replies of a transaction of this many commands.
     Multi(u16),
     Exec,
 }

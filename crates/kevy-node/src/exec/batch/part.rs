@@ -36,9 +36,10 @@ pub(crate) struct Part {
     pub(super) extra_replies: usize,
     /// What is added to the number of steps in [`Part::cost`].
     pub(super) extra_cost: usize,
-    /// It has a request that would hold up the sender, and so is worth waking an inactive owner for.
+    /// The part has a request that would hold up the sender, and so is worth waking an inactive
+    /// owner for.
     pub(super) is_slow: bool,
-    /// It has a script with a loop, or a command that is known to walk a large value.
+    /// The part has a script with a loop, or a command that is known to walk a large value.
     pub(super) may_take_long: bool,
     pub(super) writes: bool,
     /// Other parts count on it, so it cannot be refused.
@@ -51,7 +52,7 @@ pub(crate) struct Part {
 /// What a part does that no client has asked for.
 #[derive(Debug)]
 pub(super) enum Chore {
-    /// It marks a cut for the replicas of Redis.
+    /// The part marks a cut for the replicas of Redis.
     Cut,
     Replay(Box<Replay>),
 }
@@ -199,7 +200,8 @@ impl Part {
             .map(|pin| pin.epoch)
     }
 
-    /// Whether it counts as long work of its store from when it is queued. Behind a pin, further pins do no more harm.
+    /// Whether the part counts as long work of its store from when it is queued. Behind a pin,
+    /// further pins do no more harm.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
     }

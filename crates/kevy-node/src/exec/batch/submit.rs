@@ -19,7 +19,8 @@ use std::sync::atomic::AtomicUsize;
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
 pub(super) const OWNER_COST: usize = 48;
-/// The same for an owner that accepts no connections, and so has nothing else to do.
+/// The minimum cost of a part that is sent to an owner that accepts no connections, and so has
+/// nothing else to do.
 const COMPUTE_ONLY_COST: usize = 8;
 /// How much memory a byte of requests is taken to need.
 const GROWTH_PER_BYTE: u64 = 16;

@@ -38,7 +38,7 @@ pub enum Query {
     SetActiveExpire(bool),
     /// How many keys a slot has.
     CountKeys(u16),
-    /// At most so many keys of a slot.
+    /// At most this many keys of a slot.
     Keys(u16, usize),
     /// Note that a connection watches these keys (`WATCH`).
     Watch(ConnectionId, RequestBuffer),
@@ -122,7 +122,7 @@ impl From<Reply> for Answer {
 }
 
 impl Query {
-    /// Whether it concerns the node as a whole, for which shard 0 acts.
+    /// Whether the query concerns the node as a whole, for which shard 0 acts.
     pub(crate) fn is_for_node(&self) -> bool {
         matches!(
             self,
@@ -130,7 +130,7 @@ impl Query {
         )
     }
 
-    /// Whether it waits for the log or the stream, which only shard 0 is asked for.
+    /// Whether the query waits for the log or the stream, which only shard 0 is asked for.
     pub(crate) fn is_for_stream(&self) -> bool {
         matches!(self, Self::AwaitReplicas(..) | Self::AwaitFollowers(..))
     }
@@ -154,7 +154,7 @@ impl Answer {
         }
     }
 
-    /// What it tells about snapshots and the log.
+    /// What the answer tells about snapshots and the log.
     pub(crate) fn save_report(self) -> Option<SaveReport> {
         match self {
             Self::Summary(summary) => summary.persistence,
@@ -162,7 +162,7 @@ impl Answer {
         }
     }
 
-    /// What it tells about replication.
+    /// What the answer tells about replication.
     pub(crate) fn replication_report(self) -> Option<ReplicationReport> {
         match self {
             Self::Summary(summary) => Some(summary.replication),
@@ -211,7 +211,7 @@ pub struct ClientFilter {
     pub subscribed: Option<bool>,
     /// A type of client that kevy has none of.
     pub none: bool,
-    /// Only those that have been connected for at least so many seconds.
+    /// Only those that have been connected for at least this many seconds.
     pub min_age_seconds: u32,
 }
 

@@ -44,7 +44,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// The shared state of a process of so many shards.
+    /// The shared state of a process of the given number of shards.
     pub(crate) fn new(env: &Env, shards: u16) -> Self {
         let config = env.config();
         Self {

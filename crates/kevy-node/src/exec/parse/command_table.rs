@@ -34,14 +34,14 @@ pub struct Found {
 pub(in crate::exec) enum Class {
     /// Its first argument is its only key.
     OneKey,
-    /// It needs the keys that it names, in one place.
+    /// The command needs the keys that it names, in one place.
     Together,
-    /// It does the same to each key.
+    /// The command does the same to each key.
     Split(Join),
     Script,
     Multi,
     Exec,
-    /// It may wait, reach keys that it does not name, or need its session.
+    /// The command may wait, reach keys that it does not name, or need its session.
     Other,
 }
 
@@ -50,9 +50,9 @@ pub(in crate::exec) enum Class {
 pub(in crate::exec) struct Traits {
     pub(in crate::exec) class: Class,
     pub(in crate::exec) may_write: bool,
-    /// It may be refused at `maxmemory`.
+    /// The command may be refused at `maxmemory`.
     pub(in crate::exec) may_grow: bool,
-    /// It may need far more memory than its request has bytes.
+    /// The command may need far more memory than its request has bytes.
     pub(in crate::exec) may_amplify: bool,
 }
 

@@ -11,7 +11,7 @@ use kevy_proto::slot::SlotMap;
 
 /// A request with more arguments ends the window, and is decoded alone.
 const MOST_ARGUMENTS: usize = 1024;
-/// At so many arguments a window ends, also within a transaction.
+/// At this many arguments a window ends, also within a transaction.
 const WINDOW_ARGUMENTS: usize = 4096;
 
 /// Requests that are decoded and have not run. Their spans refer to the input at work.
@@ -26,7 +26,7 @@ pub(in crate::exec) struct Window {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::exec) struct Decoded {
     spans: (u32, u32),
-    /// Where it begins and ends in the input.
+    /// Where the request begins and ends in the input.
     pub(in crate::exec) start: usize,
     pub(in crate::exec) end: usize,
     pub(in crate::exec) found: Found,

@@ -62,7 +62,7 @@ enum Kind {
     Read,
     Write,
     Watch,
-    /// It may wait for long.
+    /// The command may wait for long.
     BlockingRead,
     BlockingWrite,
     Wait,

@@ -41,7 +41,7 @@ impl Shard {
         self.commit_own_effects();
     }
 
-    /// Goes on with expired keys that the last turn has left.
+    /// Continues expired keys that the last turn has left.
     pub(crate) fn continue_expiry(&mut self) {
         if self.exec.expiry_backlog.is_some() {
             self.expire();

@@ -18,7 +18,7 @@ pub(crate) const BATCH_KEYS: usize = Keyspace::PREFETCHED_KEYS;
 
 /// How many keys of one command are prefetched. More would push the first out of the cache.
 const COMMAND_KEYS: usize = 512;
-/// A write with up to so many arguments has too few keys to overlap their cache misses by itself.
+/// A write with up to this many arguments has too few keys to overlap their cache misses by itself.
 const SHORT_WRITE_ARGUMENTS: usize = 17;
 /// With fewer keys in the process, they are in the cache anyway.
 const FEWEST_KEYS: usize = 8192;

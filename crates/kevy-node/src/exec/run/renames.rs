@@ -237,8 +237,8 @@ impl Shard {
         self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
     }
 
-    /// Copies the next piece of one session, or runs its request if its values are staged. Once a turn: writing a piece to the log
-    /// takes longer than making it.
+    /// Copies the next piece of one session, or runs its request if its values are staged. Called
+    /// once per turn: writing a piece to the log takes longer than making it.
     pub(crate) fn drive_renames(&mut self) {
         if self.exec.renames.waiting.is_empty() {
             return;

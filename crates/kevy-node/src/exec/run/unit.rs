@@ -23,7 +23,7 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) dependencies: Dependencies,
     /// `maxmemory` was exceeded when it began, and nothing could be evicted.
     pub(in crate::exec) is_out_of_memory: bool,
-    /// It has run a write command, so its reply waits for the followers of scopes.
+    /// The unit has run a write command, so its reply waits for the followers of scopes.
     pub(in crate::exec) has_written: bool,
     /// The database of the command at work.
     pub(in crate::exec) selection: Selection,
@@ -31,11 +31,11 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) no_touch: bool,
     /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.
     pub(in crate::exec) scanned_store: Option<ShardId>,
-    /// It has come over a port that acts as a node of its own.
+    /// The unit has come over a port that acts as a node of its own.
     pub(in crate::exec) is_node_local: bool,
     /// The time that `TIME` returns in this unit. As in Redis, time stands still within a unit.
     pub(in crate::exec) unix_micros: Option<i64>,
-    /// It is a part of a batch, which its sender has admitted under this view of scopes.
+    /// The unit is a part of a batch, which its sender has admitted under this view of scopes.
     pub(in crate::exec) is_admitted: bool,
     pub(in crate::exec) admitted_view: Option<u64>,
 }

@@ -18,13 +18,13 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct Run<'a> {
     pub(super) code: &'a Code,
-    /// It may change nothing.
+    /// The script may change nothing.
     pub(super) is_read_only: bool,
-    /// It may grow although `maxmemory` is reached.
+    /// The script may grow although `maxmemory` is reached.
     pub(super) allows_oom: bool,
     /// `maxmemory` was reached when it began.
     pub(super) is_out_of_memory: bool,
-    /// It has carried out a command that writes.
+    /// The script has carried out a command that writes.
     pub(super) has_written: bool,
     /// The request, for reporting a slow script.
     pub(super) request: Args<'a>,

@@ -87,7 +87,7 @@ impl Shard {
         self.reply(caller, Answer::Done);
     }
 
-    /// Goes on with the end of the log. Once a turn.
+    /// Continues the end of the log. Called once per turn.
     #[cold]
     pub(in crate::shard) fn advance_closing(&mut self) {
         self.log_all();

@@ -82,7 +82,8 @@ fn check(name: &str, requests: impl IntoIterator<Item = String>, undo: &[&str]) 
         .then(|| format!("{name}: {counted} of {allocated} bytes are counted, and {kept} are kept"))
 }
 
-/// The requests of `template` for so many keys and elements. It names a key `K`, an element `E` and its number `N`.
+/// The requests of `template` for the given number of keys and elements. It names a key `K`, an
+/// element `E` and its number `N`.
 fn filled(template: &str, keys: usize, elements: usize, bytes: usize) -> Vec<String> {
     let request = |line: &str, key: usize, number: usize| {
         let word = |word| match word {

@@ -18,7 +18,8 @@ const TOO_OLD: ErrorReply = ErrorReply::text(
 const PAUSING: ErrorReply = ErrorReply::text(
     "ERR the last full sync of this replica failed, so the next one waits for up to a minute. The replica's log says why it failed",
 );
-/// After so many failed full syncs, the Redis 7.4 at a replica's address is taken for another server.
+/// After this many failed full syncs, the Redis 7.4 at a replica's address is taken for another
+/// server.
 const FAILURES_TO_DOUBT: u32 = 2;
 
 /// Runs as a unit with the permit and every store, so the dump and the stream meet at one place in the order.
