@@ -25,7 +25,7 @@ fn compile_mimalloc_internals() {
     build.warnings(false).compile("mimalloc_internals");
 }
 
-/// `cargo package` records it in the archive.
+/// The commit that `cargo package` has recorded in the archive.
 fn of_package() -> Option<String> {
     let text = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     Some(text.split_once("\"sha1\"")?.1.split('"').nth(1)?.into())

@@ -79,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_agrees_with_a_deque(runs in prop::collection::vec((0..2500_usize, 0..2500_usize), 1..8)) {
+        fn a_block_queue_behaves_like_a_deque(runs in prop::collection::vec((0..2500_usize, 0..2500_usize), 1..8)) {
             let (mut queue, mut model) = (BlockQueue::default(), VecDeque::new());
             let mut items = 0..;
             for (pushes, pops) in runs {

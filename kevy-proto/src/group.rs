@@ -25,13 +25,13 @@ use core::fmt;
 
 /// The name of the file, in the data directory of each member.
 pub const GROUP_FILE: &str = "group.meta";
-/// The file is never longer.
+/// The maximum length of the file.
 pub const MAX_GROUP_FILE_BYTES: usize = 16 * 1024;
 
 /// The most names that are read; a table has fewer.
 const MAX_NAMES: usize = 32;
 
-/// Random, and drawn once for a group.
+/// The id of a group, which is generated once, at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupId([u8; 16]);
 
@@ -68,7 +68,7 @@ pub struct MemberList {
     pub version: u64,
     /// The members of this version.
     pub members: Vec<NodeId>,
-    /// Those of the next one while it is being stored; else empty.
+    /// The members of the next version while it is being stored; else empty.
     pub next: Vec<NodeId>,
 }
 
@@ -114,11 +114,11 @@ impl MemberList {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListStatus {
-    /// The newest that it knows. It names a next one only when that is durable.
+    /// The newest list that the member knows. It names a next one only when that is durable.
     pub list: MemberList,
     /// The checksum of the names in its `peers` setting.
     pub configured: u32,
-    /// It has caught up with the group, and agrees to change to that setting.
+    /// The member has caught up with the group, and agrees to change to that setting.
     pub is_ready: bool,
 }
 
@@ -141,7 +141,7 @@ pub struct GroupFile {
 }
 
 impl GroupFile {
-    /// `peers` is one line.
+    /// Creates the contents of a file. `peers` must be a single line.
     pub fn new(id: GroupId, list: MemberList, peers: String) -> Self {
         Self {
             id,
@@ -192,11 +192,11 @@ impl GroupFile {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hello {
-    /// None until it has learned the id.
+    /// None until the sender has learned the id.
     pub group: Option<GroupId>,
     /// Random for each run of the sender, and not 0.
     pub nonce: u64,
-    /// The last nonce that it has had from the receiver, or 0.
+    /// The last nonce that the sender has had from the receiver, or 0.
     pub echo: u64,
 }
 
@@ -231,7 +231,7 @@ impl Addressee {
         Some(Self { group, member })
     }
 
-    /// Whether it means the server that is `own`.
+    /// Checks that this addressee matches `own`, the identity of the server that was reached.
     ///
     /// # Errors
     /// The reply that refuses the connection.

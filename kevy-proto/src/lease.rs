@@ -33,9 +33,9 @@ pub struct Quorum {
 /// One list of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Voters {
-    /// A bit for each that is in the member table.
+    /// A bit for each member that is in the member table.
     places: u64,
-    /// It includes those that are not.
+    /// The number of members, including those that the table lacks.
     count: usize,
 }
 
@@ -201,7 +201,7 @@ impl Heartbeats {
     ) -> bool {
         let intact = witnesses.clone().filter(|(_, has_state)| *has_state);
         let members = self.acks.0.len();
-        // One that is being added may have the only copy that is left.
+        // A member that is being added may have the only copy that is left.
         let has_heard_all = witnesses.count() + 1 >= members
             && (0..members).filter(|at| quorum.is_voter(*at)).count() == quorum.members();
         !self.is_starting(now) && (has_heard_all || quorum.intersects(intact.map(|(at, _)| at)))
@@ -215,19 +215,19 @@ pub struct Promise {
 }
 
 impl Promise {
-    /// Whether it still binds the member.
+    /// Whether the promise still binds the member.
     pub fn is_active(self, now: Instant) -> bool {
         now < self.until
     }
 
-    /// Renews it by the holder's keep-alives, if they began while it was active.
+    /// Renews the promise by the holder's keep-alives, if they began while it was active.
     pub fn extend(&mut self, holder: &Contact, down_after: Duration) {
         if let Some((_, last)) = holder.heard.filter(|(first, _)| self.is_active(*first)) {
             self.until = self.until.max(last + down_after);
         }
     }
 
-    /// When it expires.
+    /// When the promise expires.
     pub fn end(self) -> Instant {
         self.until
     }
@@ -286,7 +286,7 @@ impl Lease {
         self.grants.0.fill(None);
     }
 
-    /// When it expires or has expired. None if it is revoked, or no quorum has granted it.
+    /// When the lease expires or has expired. None if it is revoked, or no quorum has granted it.
     pub fn end(&self) -> Option<Instant> {
         self.end
     }

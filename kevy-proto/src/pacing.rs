@@ -9,7 +9,7 @@ pub const SEND_INTERVAL: Duration = Duration::from_millis(5);
 /// How much a backlog may grow while a full sync needs its start, beside what that has sent: for all shards, or for one scope.
 pub const SYNC_RESERVE_BYTES: usize = 256 << 20;
 
-/// So many sends may follow each other at once after a quiet time.
+/// This many sends may follow each other at once after a quiet time.
 const BURST: u32 = 8;
 
 /// A token bucket.

@@ -1,4 +1,4 @@
-//! When a member's last rounds of messages to all others were sent: what an echo of one of them is worth.
+//! The send times of a member's recent heartbeat rounds.
 //!
 //! Elections and scopes count leases from the send time of what was answered, never from arrivals; both remember it here.
 
@@ -8,11 +8,11 @@ use alloc::collections::VecDeque;
 /// The last rounds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rounds {
-    /// The number of the newest.
+    /// The number of the newest round.
     last: u64,
-    /// When each was sent, the newest last.
+    /// When each round was sent, the newest last.
     sent: VecDeque<Instant>,
-    /// How many are remembered.
+    /// How many rounds are remembered.
     limit: usize,
 }
 
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_are_remembered_as_was_asked_for() {
+    fn the_number_of_remembered_rounds_matches_the_limit() {
         let mut rounds = Rounds::new(u64::MAX - 1, 128);
         for nanos in 0..130 {
             rounds.begin(Instant::from_nanos(nanos));

@@ -170,13 +170,13 @@ proptest! {
     }
 
     #[test]
-    fn cuts_do_not_change_what_is_found(input in protocol_bytes(), cuts: Vec<Index>) {
+    fn splitting_the_input_does_not_change_what_is_decoded(input in protocol_bytes(), cuts: Vec<Index>) {
         prop_assert_eq!(requests(&input, &cuts), requests(&input, &[]));
         prop_assert_eq!(replies(&input, &cuts), replies(&input, &[]));
     }
 
     #[test]
-    fn garbage_is_no_panic(input in vec(any::<u8>(), 0..200), cuts: Vec<Index>) {
+    fn garbage_causes_no_panic(input in vec(any::<u8>(), 0..200), cuts: Vec<Index>) {
         prop_assert_eq!(requests(&input, &cuts), requests(&input, &[]));
         prop_assert_eq!(replies(&input, &cuts), replies(&input, &[]));
         let _ = reply_length(&input);

@@ -71,7 +71,7 @@ fn answers_are_those_of_redis() {
 }
 
 #[test]
-fn cuts_change_no_answer() {
+fn splitting_the_input_changes_no_answer() {
     for (input, _, _) in TABLE {
         let whole = converse([*input]);
         assert_eq!(converse(input.chunks(1)), whole);

@@ -161,7 +161,8 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     limit_clients(&mut settings)?;
     let available = ports::without_missing(&settings, &common.startup.optional_addresses);
     let (listeners, role) = ports::bind_for_role(available)?;
-    // Only now: a Redis that still has the port may still be writing its files.
+    // The files are loaded only after the ports are bound, because a Redis that still has the port
+    // may still be writing its files.
     let preload = load_at_start(&settings, &common.startup, &common.directory)?;
     let journals = open_data(&settings, &common.startup)?;
     let member = Memories {
@@ -331,7 +332,7 @@ fn end(executor: Running, shard: u16) -> Result<Option<Restart>, StartError> {
     }
 }
 
-/// Every address of the doors that `are_meant` once, in order of the shards.
+/// Lists each address of the listeners that `are_meant` selects once, in the order of the shards.
 fn addresses(listeners: &ListenersByShard, are_meant: impl Fn(Door) -> bool) -> String {
     let mut shown: Vec<String> = Vec::new();
     let listeners = listeners.iter().flatten();

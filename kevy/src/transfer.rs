@@ -31,7 +31,7 @@ pub(crate) enum TransferError {
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
     /// A file cannot be written.
@@ -39,7 +39,7 @@ pub(crate) enum TransferError {
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
     /// A server does not send its keys.
@@ -78,7 +78,7 @@ pub(crate) enum TransferError {
         /// What is wrong.
         fault: ManifestFault,
     },
-    /// An RDB file cannot be read on.
+    /// An RDB file cannot be read any further.
     #[error("{}: {fault}", path.display())]
     Rdb {
         /// The file.
@@ -86,7 +86,7 @@ pub(crate) enum TransferError {
         /// What is wrong.
         fault: file::Fault,
     },
-    /// An append-only file cannot be read on.
+    /// An append-only file cannot be read any further.
     #[error("{}: {fault}", path.display())]
     Aof {
         /// The file.
@@ -99,7 +99,7 @@ pub(crate) enum TransferError {
     AofTruncated {
         /// The file.
         path: PathBuf,
-        /// Where what is cut begins.
+        /// Where the incomplete part begins.
         offset: u64,
     },
     /// A request of an append-only file cannot be carried out.
@@ -111,7 +111,7 @@ pub(crate) enum TransferError {
         offset: u64,
         /// Its name.
         name: String,
-        /// Why not.
+        /// Why the request failed.
         reason: String,
     },
     /// A file names a database beyond the last.
@@ -218,7 +218,7 @@ impl Pieces {
         io::copy(&mut self.file, &mut io::sink()).map_err(TransferError::reading(&self.path))
     }
 
-    /// The next piece; `None` at the end. Tells of `progress`, which stands at so many `keys`.
+    /// The next piece, or `None` at the end. Updates `progress`, with `keys` keys so far.
     pub(crate) fn next(
         &mut self,
         progress: &mut Progress,
@@ -250,7 +250,7 @@ pub(crate) struct ToldDisk<'p> {
 }
 
 impl<'p> ToldDisk<'p> {
-    /// The files of `directory`, which exists. `progress` tells of so many `keys`.
+    /// The files of `directory`, which exists. `progress` reports `keys` keys.
     pub(crate) fn new(directory: &Path, progress: &'p mut Progress, keys: usize) -> Self {
         Self {
             disk: FileDisk::new(directory),
@@ -281,18 +281,18 @@ impl Disk for ToldDisk<'_> {
     }
 }
 
-/// Tells on standard error, once a second, how far something is.
+/// Prints the progress of a transfer to standard error, once a second.
 #[derive(Debug)]
 pub(crate) struct Progress {
     what: &'static str,
-    /// Of all there is to be done; 0 if that is not known.
+    /// The total number of bytes, or 0 if it is unknown.
     total: u64,
     done: u64,
     told: Instant,
 }
 
 impl Progress {
-    /// Begins something of so many bytes.
+    /// Starts to track a transfer of `total_bytes`.
     pub(crate) fn new(what: &'static str, total_bytes: u64) -> Self {
         Self {
             what,
@@ -302,7 +302,7 @@ impl Progress {
         }
     }
 
-    /// So many more bytes are done, and there are so many keys now.
+    /// Adds `bytes` to the progress. `keys` is the number of keys so far.
     pub(crate) fn advance(&mut self, bytes: u64, keys: usize) {
         self.done += bytes;
         if self.told.elapsed() >= TELL_EVERY {
@@ -314,7 +314,7 @@ impl Progress {
     fn line(&self, keys: usize) -> String {
         const MB: f64 = 1e6;
         let (what, done, total) = (self.what, self.done as f64, self.total as f64);
-        // What is to be done is an estimate at times.
+        // The total may be an estimate, so the percentage is capped.
         let percent = (100.0 * done / total.max(1.0)).min(100.0);
         let (done, total) = (done / MB, total / MB);
         let keys = if keys > 0 {
@@ -329,7 +329,7 @@ impl Progress {
     }
 }
 
-/// Says a last word on standard output; a reader who has left early is no failure.
+/// Prints the final message to standard output. A closed pipe is not a failure.
 pub(crate) fn say(words: &str) -> ExitCode {
     match writeln!(io::stdout(), "{words}") {
         Ok(()) => ExitCode::SUCCESS,

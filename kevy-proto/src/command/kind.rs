@@ -61,7 +61,7 @@ pub enum Kind {
     Copy,
     /// Gives a value another key.
     Rename,
-    /// The same, unless that key exists.
+    /// Gives a value another key, unless that key exists.
     RenameIfAbsent,
     /// Moves a key to another database.
     Move,
@@ -118,17 +118,17 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether it gives a value another key or database.
+    /// Whether the command gives a value another key or database.
     pub const fn renames(self) -> bool {
         matches!(self, Self::Rename | Self::RenameIfAbsent | Self::Move)
     }
 
-    /// Whether it runs Lua code on keys.
+    /// Whether the command runs Lua code on keys.
     pub const fn is_script(self) -> bool {
         matches!(self, Self::Eval | Self::EvalSha | Self::Function)
     }
 
-    /// Whether it publishes a message.
+    /// Whether the command publishes a message.
     pub const fn publishes(self) -> bool {
         matches!(self, Self::Publish | Self::ShardPublish)
     }

@@ -8,11 +8,11 @@ use alloc::vec::Vec;
 /// What a member has of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
-    /// It has no keys, and no position.
+    /// The member has no keys, and no position.
     Empty,
-    /// It may have keys of unknown origin, which may exist nowhere else.
+    /// The member may have keys of unknown origin, which may exist nowhere else.
     Unknown,
-    /// It has some of a writer's keys: its first full sync, or a deletion, is incomplete.
+    /// The member has some of a writer's keys: its first full sync, or a deletion, is incomplete.
     Partial,
     /// The keys are the state at the end of this history.
     Whole(History),
@@ -59,7 +59,7 @@ wire_struct!(Copies { 0 });
 /// An entry of the log about [`Copies`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// Replaces all. Each run and each snapshot has one.
+    /// Replaces the contents of all domains. Each run and each snapshot has one.
     All(Copies),
     /// Replaces the contents of one domain.
     One(Shape, Regions<Contents>),

@@ -28,7 +28,7 @@ pub enum Frame {
     Subscribe(Subscription),
     /// The sender ends the stream, for this reason.
     Refused(String),
-    /// The sender has processed so many more bytes of entries.
+    /// The sender has processed this many more bytes of entries.
     Credit(u64),
     /// Records follow, from the subscriber's position on.
     Resume,
@@ -59,7 +59,7 @@ wire_enum!(Frame {
 pub struct Subscription {
     /// The subscriber.
     pub from: NodeId,
-    /// The member that it expects.
+    /// The member that the subscriber expects.
     pub to: NodeId,
     /// A checksum of the group's id.
     pub group: u32,
@@ -67,11 +67,11 @@ pub struct Subscription {
     pub shape: Shape,
     /// The term, which both must be in.
     pub term: u64,
-    /// The keys that it wants.
+    /// The keys that the subscriber wants.
     pub region: Regions<bool>,
-    /// Where it could resume.
+    /// Where the subscriber could resume.
     pub position: Option<Position>,
-    /// Why it wants them.
+    /// Why the subscriber wants the keys.
     pub purpose: Purpose,
 }
 
@@ -89,11 +89,12 @@ wire_struct!(Subscription {
 /// Why a member subscribes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
-    /// It follows the writer.
+    /// The member follows the writer.
     Follow,
-    /// It has won the term, and fetches the best copy.
+    /// The member has won the term, and fetches the best copy.
     CatchUp,
-    /// It has won a term in which no copy has a position, and adds the other member's keys to its own.
+    /// The member has won a term in which no copy has a position, and adds the other member's keys
+    /// to its own.
     Merge,
 }
 
@@ -176,7 +177,7 @@ impl Frame {
             .ok_or(FrameFault::Damaged)
     }
 
-    /// How many bytes of log entries it carries, if it is of a kind that does.
+    /// How many bytes of log entries the frame carries, if it is of a kind that does.
     pub fn entry_bytes(&self) -> Option<usize> {
         if let Self::Keys(entries) | Self::Changes(entries) = self {
             Some(entries.len())

@@ -18,19 +18,19 @@ use bytes::BytesMut;
 
 /// The number of this format.
 pub const STATE_FORMAT: u32 = 3;
-/// No file is longer.
+/// The maximum length of the file.
 pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 
 /// What a member must not forget about one domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ballot {
-    /// The newest term that it knows.
+    /// The newest term that the member knows.
     pub term: u64,
     /// Its vote in that term.
     pub vote: Vote,
-    /// It has every write that it has ever acknowledged.
+    /// The member has every write that it has ever acknowledged.
     pub is_trusted: bool,
-    /// The newest in-sync set that it knows. Groups without scopes have none.
+    /// The newest in-sync set that the member knows. Groups without scopes have none.
     pub in_sync: Regions<Option<InSync>>,
 }
 

@@ -16,9 +16,9 @@ pub struct Heartbeat {
     pub table: u32,
     /// The number of the sender's last round of heartbeats.
     pub round: u64,
-    /// The last round that it has received from the receiver.
+    /// The last round that the sender has received from the receiver.
     pub echo: Option<u64>,
-    /// Its disk is full, failing or hung.
+    /// The sender's disk is full, failing or hung.
     pub is_sick: bool,
     /// Without scopes: where it streams its whole log. A member with scopes streams each over its election port.
     pub stream_port: Option<u16>,
@@ -40,17 +40,17 @@ wire_struct!(Heartbeat {
 /// What a member tells the others about one domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Status {
-    /// What it has stored. It acknowledges no write of an earlier term any more.
+    /// The ballot that the member has stored. It acknowledges no write of an earlier term any more.
     pub ballot: Ballot,
     /// Its role in that term.
     pub role: RoleName,
     /// The round of that term's winner upon which it has last promised to vote for nobody else.
     pub promise: Option<u64>,
-    /// It would vote in the next term.
+    /// The member would vote in the next term.
     pub is_free: bool,
-    /// The newest resignation that it knows.
+    /// The newest resignation that the member knows.
     pub resignation: Resignation,
-    /// What it has of the keys.
+    /// What the member has of the keys.
     pub copies: Regions<Copy>,
     /// What its settings and its operator want.
     pub wishes: Wishes,
@@ -71,13 +71,13 @@ wire_struct!(Status {
 pub enum RoleName {
     /// The member has lost its ballot, and asks the others for the term.
     Recovering,
-    /// It follows the writer, or waits for one.
+    /// The member follows the writer, or waits for one.
     Follower,
-    /// It asks for votes.
+    /// The member asks for votes.
     Candidate,
-    /// It has won, and cannot be followed yet.
+    /// The member has won, and cannot be followed yet.
     Elected,
-    /// It accepts followers.
+    /// The member accepts followers.
     Writer,
 }
 
@@ -99,7 +99,7 @@ wire_struct!(Resignation { term, successor });
 pub struct Successor {
     /// Its name.
     pub id: NodeId,
-    /// It is to keep the domain, and does not merely stand in during a restart.
+    /// The successor is to keep the domain, and does not merely stand in during a restart.
     pub is_permanent: bool,
 }
 
@@ -112,7 +112,7 @@ pub struct Copy {
     pub position: Option<Position>,
     /// Its keys are being replaced, so it cannot supply them now.
     pub is_installing: bool,
-    /// It has keys of unknown origin.
+    /// The member has keys of unknown origin.
     pub has_unknown_keys: bool,
     /// An operator has accepted the loss of whatever it lacks.
     pub is_forced: bool,
@@ -128,17 +128,18 @@ wire_struct!(Copy {
 /// What a member wants of a domain. The election reads only the priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Wishes {
-    /// The smallest stands first. A member without one stands only as a successor.
+    /// The member with the smallest priority stands for election first. A member without one stands
+    /// only as a successor.
     pub priority: Option<u8>,
-    /// It keeps a copy.
+    /// The member keeps a copy.
     pub follows: bool,
     /// The writer that its `scopes` names.
     pub configured: Option<NodeId>,
-    /// It is that writer, and asks for the domain.
+    /// The member is the configured writer, and asks to get the domain back.
     pub wants_back: bool,
-    /// It is the writer, and asks this member to follow, before a move.
+    /// The member is the writer, and asks this member to follow, before a move.
     pub invited: Option<NodeId>,
-    /// It has won, and its clients still wait. A move ends only after that.
+    /// The member has won, and its clients still wait. A move ends only after that.
     pub is_opening: bool,
 }
 

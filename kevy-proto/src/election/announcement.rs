@@ -36,7 +36,7 @@ pub struct Announcement {
     pub host: Option<String>,
     /// In cluster mode, clients reach shard `i` at this port + 1 + `i`.
     pub shard_port_base: Option<u16>,
-    /// Where it answers as a Sentinel only.
+    /// Where the member answers as a Sentinel only.
     pub sentinel_port: Option<u16>,
     /// A client of the sender wants the primary of this epoch to hand over.
     pub failover: Option<Epoch>,
@@ -44,7 +44,7 @@ pub struct Announcement {
     pub cluster_shards: Option<u16>,
     /// The sender's disk is full, failing or hung, or a shard is stuck.
     pub is_sick: bool,
-    /// It accepts keep-alive connections that name this token, which is new in each run.
+    /// The sender accepts keep-alive connections that name this token, which is new in each run.
     pub keep_alive: Option<u64>,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_and_the_election_skips_it() {
+    fn an_announcement_round_trips_and_the_election_decoder_skips_it() {
         let full = Announcement {
             host: Some("kevy-0.example".into()),
             shard_port_base: Some(7000),

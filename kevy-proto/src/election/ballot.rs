@@ -26,7 +26,7 @@ use alloc::string::String;
 
 /// The name of the file, in the data directory.
 pub const BALLOT_FILE: &str = "elect.meta";
-/// No ballot is longer as a file.
+/// The maximum length of a ballot file.
 pub const MAX_BALLOT_BYTES: usize = 256;
 
 const TITLE: &str = "kevy ballot ";
@@ -47,22 +47,22 @@ pub struct Ballot {
 /// What became of the vote of an epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Vote {
-    /// It can still be given.
+    /// The vote can still be given.
     #[default]
     None,
-    /// It is given.
+    /// The vote is given.
     For(NodeId),
-    /// It may have been given: this member has lost its memory. It cannot be given again.
+    /// The vote may have been given: this member has lost its memory. It cannot be given again.
     Unknown,
 }
 
-/// Why a file is no ballot.
+/// Why a file is not a valid ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BallotFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
     #[error("it is truncated or damaged")]
     Checksum,
-    /// It is of a newer format.
+    /// The file is of a newer format.
     #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
     /// Its lines are not those of a ballot.
@@ -87,7 +87,7 @@ impl Ballot {
     /// Reads the file's text.
     ///
     /// # Errors
-    /// Why it is no ballot: see the module for what to do.
+    /// If the file is damaged, malformed or of a newer format.
     pub fn decode(file: &[u8]) -> Result<Self, BallotFault> {
         let body = unseal(file, MAX_BALLOT_BYTES).ok_or(BallotFault::Checksum)?;
         Self::parse(body)
@@ -200,14 +200,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_ballot_comes_back(ballot in ballots()) {
+        fn a_ballot_round_trips(ballot in ballots()) {
             let text = ballot.encode();
             prop_assert!(text.len() <= MAX_BALLOT_BYTES);
             prop_assert_eq!(Ballot::decode(text.as_bytes()), Ok(ballot));
         }
 
         #[test]
-        fn a_torn_or_changed_ballot_is_none(ballot in ballots(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+        fn a_truncated_or_corrupted_ballot_is_refused(ballot in ballots(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
             let text = ballot.encode().into_bytes();
             let at = at.index(text.len());
             prop_assert_eq!(Ballot::decode(&text[..at]), Err(BallotFault::Checksum));
@@ -217,7 +217,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _: Result<Ballot, BallotFault> = Ballot::decode(&bytes);
             let zeros: Vec<u8> = bytes.iter().map(|_| 0).collect();
             prop_assert_eq!(Ballot::decode(&zeros), Err(BallotFault::Checksum));

@@ -1,4 +1,4 @@
-//! Messages read from bytes: never more is taken than what has come.
+//! Decodes election messages, without trusting the lengths that they announce.
 
 use super::encode::{REASONS, STANDINGS, kind, tag};
 use super::position::POSITION_BYTES;
@@ -14,13 +14,13 @@ const LENGTH_BYTES: usize = 4;
 /// Version and kind.
 const BODY_HEADER_BYTES: usize = 2;
 
-/// Why bytes are no frame. The connection cannot be read on.
+/// Why bytes are not a valid frame. The connection cannot be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
-    /// It is longer than allowed, or too short to be one.
+    /// The frame is longer than allowed, or too short to be one.
     #[error("an election frame has an invalid length of {0} bytes")]
     Length(u32),
-    /// It is of a version that this member does not understand.
+    /// The frame is of a version that this member does not understand.
     #[error("an election frame has version {0}; this kevy supports {VERSION}")]
     Version(u8),
     /// A field ends beyond the frame.
@@ -29,15 +29,15 @@ pub enum FrameFault {
     /// A field has a value that it cannot have, or stands there twice.
     #[error("field {0} of an election frame has an invalid value")]
     Value(u8),
-    /// A field is missing without which the message says nothing.
+    /// A required field is missing.
     #[error("an election frame lacks field {0}")]
     Missing(u8),
 }
 
-/// Reads the frame at the start of `buffer`, and how long it is; nothing if it has not come in whole.
+/// Reads the frame at the start of `buffer`, and how long it is; `None` if it is incomplete.
 ///
 /// # Errors
-/// Why there is none and never will be.
+/// If the bytes are malformed, whatever follows them.
 pub fn decode_frame(buffer: &[u8]) -> Result<Option<(Envelope, usize)>, FrameFault> {
     let Some(length) = buffer.first_chunk().map(|bytes| u32::from_le_bytes(*bytes)) else {
         return Ok(None);
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_these_bytes() {
+    fn a_frame_encodes_to_the_expected_bytes() {
         let bytes = b"\x1c\0\0\0\x01\x05\x01\x01\0a\x02\x01\0b\x03\x04\0\x01\x02\x03\x04\x04\x08\0\x09\0\0\0\0\0\0\0";
         assert_eq!(&encoded(&handover())[..], bytes);
     }
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_announced_is_refused_or_waited_for() {
+    fn an_announced_length_is_refused_if_invalid_and_otherwise_awaited() {
         let faults: &[(&[u8], FrameFault)] = &[
             (b"\xff\xff\xff\xff", FrameFault::Length(u32::MAX)),
             (b"\xfd\x7f\0\0", FrameFault::Length(0x7ffd)),
@@ -366,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_frame_comes_back(envelope in envelopes(), next in envelopes()) {
+        fn a_frame_round_trips(envelope in envelopes(), next in envelopes()) {
             let mut bytes = encoded(&envelope);
             let length = bytes.len();
             encode_frame(&next, &mut bytes);
@@ -375,13 +375,13 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_frame_is_waited_for(envelope in envelopes(), at in any::<prop::sample::Index>()) {
+        fn a_partial_frame_waits_for_more_bytes(envelope in envelopes(), at in any::<prop::sample::Index>()) {
             let bytes = encoded(&envelope);
             prop_assert_eq!(decode_frame(&bytes[..at.index(bytes.len())]), Ok(None));
         }
 
         #[test]
-        fn a_changed_frame_is_read_without_harm(
+        fn a_changed_frame_causes_no_panic(
             envelope in envelopes(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {
@@ -398,7 +398,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(Some((_, length))) = decode_frame(&bytes) {
                 prop_assert!(length <= bytes.len());
             }

@@ -20,7 +20,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// Nothing is heard yet of so many `members`.
+    /// Creates the state for a group of `members` members, none of which is heard yet.
     pub fn new(own: Announcement, members: usize) -> Self {
         Self {
             own,
@@ -56,7 +56,7 @@ impl Discovery {
         request
     }
 
-    /// By place in the table of members.
+    /// The last announcement of each member, in the order of the table.
     pub fn heard(&self) -> &[Option<Announcement>] {
         &self.heard
     }
@@ -66,7 +66,7 @@ impl Discovery {
         self.heard[member].as_ref().is_some_and(|of| of.is_sick)
     }
 
-    /// Counts the changes of that.
+    /// How often the announcements of other members have changed.
     pub fn changes(&self) -> u64 {
         self.changes
     }

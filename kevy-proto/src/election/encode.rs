@@ -4,7 +4,7 @@ use super::{Echo, Envelope, Message, NodeId, Positions, Refusal, Standing, VERSI
 use crate::replication::Epoch;
 use bytes::{BufMut, BytesMut};
 
-/// What kinds of messages are called.
+/// The wire codes of the message kinds.
 pub(super) mod kind {
     pub(crate) const HEARTBEAT: u8 = 1;
     pub(crate) const OFFER: u8 = 2;
@@ -15,7 +15,7 @@ pub(super) mod kind {
     pub(crate) const ANNOUNCE: u8 = 32;
 }
 
-/// What fields are called.
+/// The wire tags of the fields.
 pub(super) mod tag {
     pub(crate) const FROM: u8 = 1;
     pub(crate) const TO: u8 = 2;
@@ -33,7 +33,7 @@ pub(super) mod tag {
     pub(crate) const OFFERED: u8 = 14;
     pub(crate) const REASON: u8 = 15;
     pub(crate) const STREAM_PORT: u8 = 16;
-    /// The last one.
+    /// The highest tag.
     pub(crate) const LAST: u8 = STREAM_PORT;
 }
 

@@ -14,16 +14,16 @@ pub struct NodeId {
     length: u8,
 }
 
-/// Why a text is no name of a member.
+/// Why a text is not a valid name of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeIdFault {
-    /// It has no characters.
+    /// The name has no characters.
     #[error("the name is empty")]
     Empty,
-    /// It is longer than [`MAX_NODE_ID_BYTES`].
+    /// The name is longer than [`MAX_NODE_ID_BYTES`].
     #[error("the name is longer than {MAX_NODE_ID_BYTES} bytes")]
     TooLong,
-    /// It has this byte, which is not visible ASCII, or is one of `@ , | =`.
+    /// The name has this byte, which is not visible ASCII, or is one of `@ , | =`.
     #[error("the name has the character '{}'; visible ASCII without '@', ',', '|' and '=' is allowed", .0.escape_ascii())]
     Character(u8),
 }
@@ -32,7 +32,7 @@ impl NodeId {
     /// Takes a text for a name.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the text is empty, is too long or has a forbidden character.
     pub fn new(name: &str) -> Result<Self, NodeIdFault> {
         Self::from_bytes(name.as_bytes())
     }
@@ -40,7 +40,7 @@ impl NodeId {
     /// Takes bytes for a name.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// If the bytes are empty, are too long or are not all allowed characters.
     pub fn from_bytes(name: &[u8]) -> Result<Self, NodeIdFault> {
         if name.is_empty() {
             return Err(NodeIdFault::Empty);

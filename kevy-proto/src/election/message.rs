@@ -3,44 +3,44 @@
 use super::{NodeId, Positions};
 use crate::replication::Epoch;
 
-/// A message on its way.
+/// A message with its sender and its receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Envelope {
-    /// Who says it.
+    /// The sender.
     pub from: NodeId,
-    /// To whom.
+    /// The receiver.
     pub to: NodeId,
     /// A checksum of the sender's table of members.
     pub table: u32,
-    /// What.
+    /// The content.
     pub message: Message,
 }
 
 /// What one member says to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// I am here.
+    /// A periodic report that the sender is alive.
     Heartbeat(Heartbeat),
-    /// Vote for me.
+    /// A request for a vote.
     Offer(Offer),
-    /// You have my vote.
+    /// A granted vote.
     Accept(Accept),
-    /// You have it not.
+    /// A refused vote.
     Refuse(Refuse),
-    /// You shall be primary.
+    /// The primary names the receiver as its successor.
     Handover(Handover),
     /// A kind that this version does not know and that may be skipped.
     Unknown,
 }
 
-/// I am here.
+/// A periodic report that the sender is alive.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Heartbeat {
     /// The sender's epoch.
     pub epoch: Epoch,
-    /// What it is in that epoch.
+    /// The sender's role in that epoch.
     pub standing: Standing,
-    /// Whom it takes for the primary of that epoch.
+    /// Whom the sender takes for the primary of that epoch.
     pub primary: Option<NodeId>,
     /// The number of the round this belongs to: larger with each round of one run of the sender, and beginning anywhere in
     /// another.
@@ -53,7 +53,7 @@ pub struct Heartbeat {
     pub free: bool,
     /// The sender has lost its ballot, and does not know the epoch yet.
     pub blank: bool,
-    /// How far its shards are.
+    /// The positions of the sender's shards.
     pub positions: Positions,
     /// The port at which its shard 0 streams its log to replicas; shard `i` at that port + `i`.
     pub stream_port: Option<u16>,
@@ -64,30 +64,31 @@ pub struct Heartbeat {
 pub struct Echo {
     /// The round.
     pub round: u64,
-    /// It was said by the primary of this epoch, and taken as such: the sender votes for nobody else before `down_after` has
-    /// passed since then.
+    /// Set if the round came from the primary of this epoch, and was accepted as such: the sender
+    /// votes for nobody else before `down_after` has passed since then.
     pub promise: Option<Epoch>,
 }
 
-/// What a member is.
+/// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// It has just started, and neither votes nor stands.
+    /// The member has just started, and neither votes nor stands.
     Starting,
-    /// It follows a primary, or waits for one.
+    /// The member follows a primary, or waits for one.
     Follower,
-    /// It asks for votes.
+    /// The member asks for votes.
     Candidate,
-    /// It has won and catches up with those who elected it. Its copy is not to be followed yet.
+    /// The member has won and catches up with those who elected it. Its copy is not to be followed
+    /// yet.
     Elected,
-    /// It has opened writes.
+    /// The member has opened writes.
     Primary,
 }
 
-/// Vote for me.
+/// A request for a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Offer {
-    /// In this epoch.
+    /// The epoch of the election.
     pub epoch: Epoch,
     /// The newest epoch of which the candidate knows that its primary has given it up.
     pub resigned: Epoch,
@@ -95,23 +96,23 @@ pub struct Offer {
     pub positions: Positions,
 }
 
-/// You have my vote.
+/// A granted vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Accept {
-    /// In this epoch.
+    /// The epoch of the election.
     pub epoch: Epoch,
     /// How far the voter's shards are, after it stopped acknowledging anything of older epochs.
     pub positions: Positions,
 }
 
-/// You have my vote not.
+/// A refused vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Refuse {
     /// The voter's epoch.
     pub epoch: Epoch,
     /// The epoch of the offer.
     pub offered: Epoch,
-    /// Why.
+    /// The reason for the refusal.
     pub reason: Refusal,
 }
 
@@ -145,7 +146,8 @@ impl core::fmt::Display for Refusal {
     }
 }
 
-/// You shall be primary: the sender has given up its epoch, and acknowledges nothing in it ever again.
+/// Names the receiver as the next primary. The sender has given up its epoch, and acknowledges
+/// nothing in it ever again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Handover {
     /// The epoch that is given up.

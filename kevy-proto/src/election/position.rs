@@ -3,9 +3,9 @@
 use crate::replication::Epoch;
 use alloc::vec::Vec;
 
-/// The most shards that positions are told of.
+/// The maximum number of shards whose positions a message can carry.
 pub const MAX_SHARDS: usize = 1024;
-/// A position as bytes.
+/// The length of an encoded position.
 pub(super) const POSITION_BYTES: usize = 16;
 
 /// Where one shard's log stands. Ordered by epoch, then by offset: since an epoch has one primary, of two positions the larger
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_some_shards_and_not_too_many() {
+    fn positions_need_between_one_and_the_maximum_number_of_shards() {
         assert_eq!(Positions::new(vec![]), Err(PositionsFault));
         assert!(Positions::new(vec![ShardPosition::default(); MAX_SHARDS]).is_ok());
         assert!(Positions::new(vec![ShardPosition::default(); MAX_SHARDS + 1]).is_err());

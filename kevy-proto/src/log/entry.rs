@@ -36,22 +36,24 @@ pub enum Entry<'a> {
     Effects(Requests<'a>),
     /// What a transaction over several shards did on this one. It counts only if every participant's log has its part.
     Part(TransactionPart, Requests<'a>),
-    /// Transactions of a run that are not to be carried out although this log has their parts: another's had not.
+    /// Transactions of a run that are not to be carried out although this log has their parts:
+    /// another participant's log lacked its part.
     Dropped {
         /// The run they belong to.
         run: u64,
-        /// Which they are.
+        /// The ids of the transactions.
         transactions: Vec<TransactionId>,
     },
-    /// What this log says before this entry of a later epoch than this one does not count: it may depend on a transaction
-    /// that another shard lacks.
+    /// Rolls back the earlier entries of this log whose epoch is later than `above`. They may
+    /// depend on a transaction that another shard lacks.
     Skipped {
         /// The last epoch that counts.
         above: u64,
     },
     /// Every shard has made durable what it decided about transactions of the runs before this one: they need no more proof.
     EarlierRunsSettled,
-    /// What the state is at this point as replication counts it. From here on each entry of effects, and each part, counts one.
+    /// The replication position at this point. Each later entry of effects, and each part, adds one
+    /// to its offset.
     Position(Position),
     /// In a snapshot for a replica: what the other shards had logged when it was begun or later, as replication counts it.
     /// In a log: positions of other logs, without which the following entries do not count.
@@ -92,7 +94,7 @@ pub struct SurveyedRun {
     pub dropped: Vec<TransactionId>,
 }
 
-/// Which transaction, and with whom.
+/// Identifies a transaction and its participants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionPart {
     /// Its name within its run of the process.
@@ -104,14 +106,16 @@ pub struct TransactionPart {
     /// When it took place. Shards count epochs by one clock and tell each other theirs, so that whatever depends on something
     /// has no earlier epoch. A set of epochs from the first on is a state that makes sense.
     pub epoch: u64,
-    /// Nobody saw what it did before it was durable everywhere: without it what follows still makes sense.
+    /// Nobody saw the transaction's changes before they were durable everywhere, so it can be
+    /// dropped without the entries that follow.
     pub is_isolated: bool,
 }
 
-/// Why bytes are no entry. Behind a checksum that is right it means that whoever wrote them was wrong, or newer.
+/// Why bytes are not a valid entry. Behind a checksum that is right it means that whoever wrote
+/// them was wrong, or newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryFault {
-    /// They end too early, or a number is out of range.
+    /// The bytes end too early, or a number is out of range.
     #[error("an entry is malformed")]
     Malformed,
     /// A kind of entry that this version does not know.
@@ -193,7 +197,7 @@ pub fn push_dropped(out: &mut BytesMut, run: u64, transactions: &[TransactionId]
     transactions.iter().for_each(|id| push_id(out, *id));
 }
 
-/// Appends that what the log says before of a later epoch than `above` does not count.
+/// Appends a rollback of the earlier entries whose epoch is later than `above`.
 pub fn push_skipped(out: &mut BytesMut, above: u64) {
     out.extend_from_slice(&[SKIPPED]);
     push_number(out, above);
@@ -204,7 +208,7 @@ pub fn push_earlier_runs_settled(out: &mut BytesMut) {
     out.extend_from_slice(&[EARLIER_RUNS_SETTLED]);
 }
 
-/// Appends what the state is as replication counts it.
+/// Appends the replication position.
 pub fn push_position(out: &mut BytesMut, position: &Position) {
     let history = position.history.to_string();
     out.extend_from_slice(&[POSITION]);
@@ -279,7 +283,7 @@ fn push_requests<'a>(out: &mut BytesMut, requests: impl ExactSizeIterator<Item =
 #[inline]
 fn push_number(out: &mut BytesMut, number: u64) {
     match number {
-        // Most lengths, and a copy of known size is no call.
+        // Most lengths take one byte, and a copy of a known size needs no function call.
         ..0x80 => out.extend_from_slice(&[number as u8]),
         _ => push_long_number(out, number),
     }
@@ -291,7 +295,7 @@ fn push_long_number(out: &mut BytesMut, number: u64) {
 }
 
 impl<'a> Entries<'a> {
-    /// The entries that a frame's bytes say.
+    /// Iterates over the encoded entries of a frame.
     pub fn of(entries: &'a [u8]) -> Self {
         Self { rest: entries }
     }
@@ -375,7 +379,8 @@ impl<'a> Entries<'a> {
         Ok(number)
     }
 
-    /// A number of things, each of which takes a byte at least: nothing is allocated for what cannot be there.
+    /// Reads a count of items. Each takes at least a byte, so a count beyond the remaining input is
+    /// refused before anything is allocated.
     #[inline]
     fn bounded_count(&mut self) -> Result<usize, EntryFault> {
         let count = self.number()?;
@@ -487,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_in_order() {
+    fn entries_round_trip_in_order() {
         let set = requests(&[vec![b"SET".to_vec(), b"k".to_vec(), Vec::new()]]);
         let part = TransactionPart {
             id: id(2, 1 << 40),
@@ -521,7 +526,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_says_of_transactions_comes_back() {
+    fn what_a_snapshot_says_of_transactions_round_trips() {
         let runs = vec![
             SurveyedRun {
                 run: 9,
@@ -555,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_come_back() {
+    fn pieces_round_trip() {
         let pieces = [
             Piece {
                 number: 0,
@@ -588,7 +593,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_requests_come_back(all in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..5), 0..20)) {
+        fn any_requests_round_trip(all in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..5), 0..20)) {
             let mut out = BytesMut::new();
             let encoded = requests(&all);
             push_effects(&mut out, encoded.iter().map(RequestBuffer::args));
@@ -599,7 +604,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             for entry in Entries::of(&bytes).flatten() {
                 match entry {
                     Entry::Effects(requests) | Entry::Part(_, requests) => {

@@ -10,7 +10,7 @@ const CHECKED_FROM: usize = 4;
 /// A frame that was read back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// Where in the log it begins.
+    /// Where in the log the frame begins.
     pub position: u64,
     /// Up to where the log was durable when this was written.
     pub synced: u64,
@@ -27,7 +27,7 @@ impl Frame<'_> {
     }
 }
 
-/// Why bytes are no frame.
+/// Why bytes are not a valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameFault {
     /// The bytes end before the frame does.
@@ -46,7 +46,8 @@ pub enum FrameFault {
 pub enum Verdict {
     /// From here on nothing was durable: a crash left it, and it is to be cut.
     TornTail,
-    /// It was durable once: a frame at this position (of the log) was written after it had been synced.
+    /// The faulty bytes were durable once: a frame at this position (of the log) was written after
+    /// it had been synced.
     Damaged {
         /// Where that later frame begins.
         witness: u64,
@@ -83,7 +84,8 @@ pub fn encode_frame(
 /// Reads the frame at the start of `bytes`, which is at `position` of the log.
 ///
 /// # Errors
-/// Why there is none. An empty `bytes` is [`FrameFault::Short`]: the caller knows whether the log may end there.
+/// If there is no valid frame. An empty `bytes` is [`FrameFault::Short`]: the caller knows whether
+/// the log may end there.
 pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault> {
     let header = bytes
         .first_chunk::<FRAME_HEADER_BYTES>()
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_back_one_after_the_other() {
+    fn consecutive_frames_round_trip() {
         let log = log();
         let mut at = 0;
         let mut seen = Vec::new();

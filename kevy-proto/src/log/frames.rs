@@ -16,15 +16,15 @@ pub struct Frames<'a> {
 /// How a segment ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentEnd {
-    /// With a whole frame, or with its header.
+    /// The segment ends with a whole frame, or with its header.
     Whole,
-    /// With something else.
+    /// The segment ends with bytes that are not a valid frame.
     Fault {
         /// Up to which byte of the file everything is right.
         offset: u64,
         /// What is wrong there.
         fault: FrameFault,
-        /// What that means.
+        /// Whether the fault is a torn tail or damage.
         verdict: Verdict,
     },
 }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_leaves_the_whole_frames_before_it() {
+    fn truncating_a_segment_anywhere_keeps_the_whole_frames_before_that() {
         let (file, starts) = segment();
         for length in 64..file.len() {
             let whole = starts.iter().filter(|start| **start < length).count();

@@ -44,7 +44,7 @@ pub struct SegmentHeader {
     pub run: u64,
 }
 
-/// Why bytes are no segment header.
+/// Why bytes are not a valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentFault {
     /// There are fewer bytes than a header has: a crash while the segment was begun.
@@ -53,7 +53,7 @@ pub enum SegmentFault {
     /// The bytes do not begin as a segment does.
     #[error("it is neither a log segment nor a snapshot of kevy")]
     NoSegment,
-    /// It was written by a newer version.
+    /// The file was written by a newer version.
     #[error("it has format {0}, which is newer than this kevy reads (up to {FORMAT})")]
     Format(u32),
     /// The checksum is wrong.
@@ -83,7 +83,7 @@ impl SegmentHeader {
     /// Reads the header at the start of a segment.
     ///
     /// # Errors
-    /// Why it is none.
+    /// If the header is short, damaged or of a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self, SegmentFault> {
         let header = bytes
             .first_chunk::<SEGMENT_HEADER_BYTES>()
@@ -138,7 +138,7 @@ mod tests {
     };
 
     #[test]
-    fn a_header_comes_back() {
+    fn a_header_round_trips() {
         assert_eq!(SegmentHeader::decode(&HEADER.encode()), Ok(HEADER));
     }
 

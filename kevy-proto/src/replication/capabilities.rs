@@ -13,19 +13,22 @@ use alloc::vec::Vec;
 pub struct Capabilities {
     /// `publish`: what the primary's clients publish.
     pub publications: bool,
-    /// `members`: it is no member of a cluster that elects, and wants to hear of the members.
+    /// `members`: the replica is no member of a cluster that elects, and wants to hear of the
+    /// members.
     pub members: bool,
-    /// `databases`: it applies effects in other databases than 0.
+    /// `databases`: the replica applies effects in other databases than 0.
     pub databases: bool,
-    /// `cuts`: it follows all streams, and applies them from cut to cut.
+    /// `cuts`: the replica follows all streams, and applies them from cut to cut.
     pub cuts: bool,
-    /// `labels`: it publishes keyspace events, and wants the [labels](crate::log::LABEL) that name them.
+    /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
+    /// that name them.
     pub labels: bool,
-    /// `derive`: it keeps all keys of this stream together, and applies effects that compute one key from others.
+    /// `derive`: the replica keeps all keys of this stream together, and applies effects that
+    /// compute one key from others.
     pub derive: bool,
-    /// `blocks`: it reads compressed blocks in a snapshot.
+    /// `blocks`: the replica reads compressed blocks in a snapshot.
     pub blocks: bool,
-    /// `group`: it is no member, and wants to be told whom it follows.
+    /// `group`: the replica is no member, and wants to be told whom it follows.
     pub group: bool,
     /// The pair `MEMBER`: its name among the members of a cluster that elects.
     pub member: Option<NodeId>,
@@ -34,7 +37,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Those that a `REPLICATE` request names.
+    /// The capabilities that a `REPLICATE` request names.
     pub fn of_handshake(request: Args<'_>) -> Self {
         let values_of = |key: &'static [u8]| {
             let is_key = move |at: &usize| request.at(*at - 1).eq_ignore_ascii_case(key);

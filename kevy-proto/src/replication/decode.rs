@@ -1,4 +1,5 @@
-//! What a primary sends, read: in pieces of any size, never keeping or allocating more than what has come.
+//! Decodes what a primary sends. The input may arrive in pieces of any size, and nothing is
+//! allocated for lengths that are only announced.
 
 use super::handshake::Answer;
 use super::{
@@ -16,7 +17,7 @@ const MAX_WORDS: usize = 64;
 /// The longest name of a kind of push.
 const MAX_KIND_BYTES: usize = 64;
 
-/// What is refused before it has come.
+/// Limits on announced lengths, which are checked before the bytes arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamLimits {
     /// The largest entry.
@@ -34,16 +35,16 @@ impl Default for StreamLimits {
     }
 }
 
-/// Why bytes are nothing that a primary says. The connection cannot be read on.
+/// Why the bytes from a primary are invalid. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamFault {
     /// A line does not end.
     #[error("a line of the stream is too long")]
     LineTooLong,
-    /// It begins as nothing does that a primary sends, or an array has another shape.
+    /// The message has an unknown first byte, or an array has the wrong shape.
     #[error("the stream contains an invalid message")]
     Envelope,
-    /// An offset, an epoch or another number is none.
+    /// An offset, an epoch or another number cannot be parsed.
     #[error("a number in the stream is malformed")]
     Number,
     /// An offset is negative.
@@ -54,10 +55,10 @@ pub enum StreamFault {
     Payload,
 }
 
-/// Reads the message at the start of `buffer`, and how long it is; nothing if it has not come in whole.
+/// Reads the message at the start of `buffer`, and how long it is; `None` if it is incomplete.
 ///
 /// # Errors
-/// Why there is none and never will be.
+/// If the bytes are malformed, whatever follows them.
 pub fn decode_message(
     buffer: &[u8],
     limits: &StreamLimits,
@@ -91,7 +92,7 @@ type PushParts = [Range<usize>; 2];
 /// [`Push::parse`](super::Push::parse).
 ///
 /// # Errors
-/// Why there is none and never will be.
+/// If the bytes are malformed, whatever follows them.
 pub fn decode_push(
     buffer: &[u8],
     limits: &StreamLimits,
@@ -161,7 +162,7 @@ impl<'a> Reader<'a> {
 
     fn prefixed(&mut self, prefix: u8) -> Result<Option<u64>, StreamFault> {
         let Some(line) = self.line()? else {
-            // What has come of it may be wrong already.
+            // The line is incomplete, but its first byte can already be checked.
             let first = self.buffer.get(self.at);
             return match first {
                 Some(first) if *first != prefix => Err(StreamFault::Envelope),
@@ -176,7 +177,7 @@ impl<'a> Reader<'a> {
         value.map(Some).ok_or(StreamFault::Number)
     }
 
-    /// Where counted bytes stand.
+    /// Reads a bulk string, and returns its range in the buffer.
     fn bytes(&mut self, limit: usize) -> Result<Option<Range<usize>>, StreamFault> {
         let Some(length) = self.prefixed(b'$')? else {
             return Ok(None);
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn bug_38_what_older_and_newer_peers_say_is_read() {
+    fn messages_of_older_and_newer_peers_are_decoded() {
         let ping = |epoch: Option<u64>, next_offset| StreamMessage::Ping {
             epoch: epoch.map(Epoch),
             next_offset,
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn bug_36_what_is_only_announced_is_refused_or_waited_for() {
+    fn an_announced_length_is_refused_if_too_large_and_otherwise_awaited() {
         let faults: &[(&[u8], StreamFault)] = &[
             (b"*9999999999\r\n", StreamFault::Envelope),
             (b"*1\r\n", StreamFault::Envelope),
@@ -374,7 +375,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_and_no_prefix_of_it((out, again) in messages()) {
+        fn a_message_round_trips_and_its_prefixes_are_incomplete((out, again) in messages()) {
             prop_assert_eq!(&out[..], &again[..]);
             for length in 0..out.len() {
                 prop_assert_eq!(decode(&out[..length]), Ok(None), "{} bytes", length);
@@ -382,7 +383,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..300), kind in "[*$+:-]?(PING |ACK |SNAPSHOT )?") {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300), kind in "[*$+:-]?(PING |ACK |SNAPSHOT )?") {
             let bytes = [kind.as_bytes(), &bytes, b"\r\n"].concat();
             if let Ok(Some((_, length))) = decode(&bytes) {
                 prop_assert!(length > 0 && length <= bytes.len());
@@ -390,7 +391,7 @@ mod tests {
         }
 
         #[test]
-        fn a_verdict_on_a_prefix_stands(bytes in "[*$+:0-9\r\n]{0,40}") {
+        fn more_bytes_never_change_the_result_for_a_prefix(bytes in "[*$+:0-9\r\n]{0,40}") {
             let bytes = bytes.as_bytes();
             let whole = decode(bytes);
             for length in 0..bytes.len() {

@@ -1,4 +1,4 @@
-//! How a replica begins, what it is answered, and what it says later.
+//! A replica's handshake, the primary's answer, and the replica's later requests.
 
 use super::decode::{StreamFault, word};
 use super::message::push_line;
@@ -19,7 +19,7 @@ const MAX_TEXT_BYTES: usize = 512;
 /// What a replica asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handshake {
-    /// The last entry it has applied; 0 says that its key space is empty.
+    /// The last entry the replica has applied; 0 says that its key space is empty.
     pub from: u64,
     /// Its name: visible ASCII, which keeps its place over reconnections.
     pub id: String,
@@ -27,26 +27,26 @@ pub struct Handshake {
     pub epoch: Option<Epoch>,
     /// The branch of the state at `from`.
     pub history: Option<HistoryId>,
-    /// How many shards it has.
+    /// How many shards the replica has.
     pub shards: Option<u16>,
-    /// Which of them this connection is for.
+    /// The shard that this connection is for.
     pub shard: Option<u16>,
     /// Its own state is to be replaced, whatever `from` says: it is of no known history.
     pub full: bool,
-    /// Where its clients find it.
+    /// The replica's client port.
     pub port: Option<u16>,
-    /// It was elected in this epoch, and asks a voter, that is no primary, for what that has beyond it.
+    /// The sender has won this epoch, and asks a voter for the entries that it lacks.
     pub catch_up: Option<Epoch>,
-    /// Which version of the protocol it speaks.
+    /// Which version of the protocol the replica speaks.
     pub version: u32,
 }
 
 /// Something that a replica says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
-    /// The first thing.
+    /// The handshake, which is the first request.
     Replicate(Handshake),
-    /// What it has applied.
+    /// What the replica has applied.
     Ack {
         /// The last entry.
         offset: u64,
@@ -57,13 +57,13 @@ pub enum PeerRequest {
     Ignored,
 }
 
-/// Why a request is none that a replica makes.
+/// Why a replica's request is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestFault {
     /// No command of this port.
     #[error("this port is for replicas: REPLICATE FROM <offset> ID <name>")]
     Command,
-    /// It has fewer words than it must have, or a pair lacks its second half.
+    /// The request has fewer words than it must have, or a pair lacks its second half.
     #[error("REPLICATE needs FROM <offset> ID <name>, then name-value pairs")]
     Shape,
     /// A value is no number, or out of range.
@@ -81,7 +81,7 @@ pub struct Terms {
     pub epoch: Epoch,
     /// When it continues: the offset that was asked for. When all is replaced: what the primary had reached.
     pub offset: u64,
-    /// How many shards it has, if it says so.
+    /// How many shards the primary has, if it says so.
     pub shards: Option<u16>,
     /// The branches that led to its state, if it says so.
     pub history: Option<History>,
@@ -89,14 +89,14 @@ pub struct Terms {
     pub port: Option<u16>,
 }
 
-/// What becomes of a handshake.
+/// The primary's answer to a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// Entries follow, from the one after the offset asked for.
     Continue(Terms),
     /// A snapshot follows, then entries.
     Full(Terms),
-    /// No; and the connection ends.
+    /// The handshake is refused, and the connection ends.
     Refused(String),
 }
 
@@ -175,7 +175,7 @@ impl Handshake {
             b"FROM" => self.from = offset(value)?,
             b"ID" => self.id = replica_id(value)?,
             b"EPOCH" => self.epoch = Some(Epoch(offset(value)?)),
-            // A name that is none names nothing that is known here.
+            // An invalid id is treated as an unknown history.
             b"HISTORY" => self.history = HistoryId::parse(value),
             b"SHARDS" => self.shards = Some(parse_digits(value).ok_or(RequestFault::Number)?),
             b"SHARD" => self.shard = Some(parse_digits(value).ok_or(RequestFault::Number)?),
@@ -204,7 +204,7 @@ impl PeerRequest {
     /// Reads a request.
     ///
     /// # Errors
-    /// Why it is none that a replica makes.
+    /// If the request is not a valid request of a replica.
     pub fn parse(args: Args<'_>) -> Result<Self, RequestFault> {
         if args.is_empty() {
             return Ok(Self::Ignored);
@@ -229,7 +229,8 @@ impl PeerRequest {
 }
 
 impl Answer {
-    /// Appends the answer's line. A text is cut where a line ends, so that it cannot pass for more.
+    /// Appends the answer's line. An error text is cut at its first line break, so that it cannot
+    /// inject a message.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Continue(terms) => terms.encode("ACK", out),
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn bug_38_the_shortest_handshake_is_understood() {
+    fn the_shortest_handshake_is_understood() {
         let expected = Handshake {
             version: 1,
             ..Handshake::new("r1", 7)
@@ -340,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_handshake_is_refused() {
+    fn an_invalid_handshake_is_refused() {
         assert_eq!(parse("REPLICATE"), Err(RequestFault::Shape));
         assert_eq!(parse("REPLICATE FROM 7"), Err(RequestFault::Shape));
         assert_eq!(
@@ -394,7 +395,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_handshake_comes_back(
+        fn a_handshake_round_trips(
             from in 0..=(i64::MAX as u64), id in "[!-~]{1,64}", epoch in 0..=(i64::MAX as u64), history in any::<Option<u128>>(),
             shards in any::<Option<u16>>(), shard in any::<Option<u16>>(), full in any::<bool>(), port in any::<Option<u16>>(),
         ) {
@@ -408,7 +409,7 @@ mod tests {
         }
 
         #[test]
-        fn an_answer_comes_back(answer in answers()) {
+        fn an_answer_round_trips(answer in answers()) {
             let mut out = BytesMut::new();
             answer.encode(&mut out);
             let read = decode_message(&out, &StreamLimits::default());
@@ -416,7 +417,7 @@ mod tests {
         }
 
         #[test]
-        fn an_acknowledgement_comes_back(offset in 0..=(i64::MAX as u64), durable in prop::option::of(0..=(i64::MAX as u64))) {
+        fn an_acknowledgement_round_trips(offset in 0..=(i64::MAX as u64), durable in prop::option::of(0..=(i64::MAX as u64))) {
             let mut out = BytesMut::new();
             push_ack(&mut out, offset, durable);
             prop_assert_eq!(read(&out), PeerRequest::Ack { offset, durable });

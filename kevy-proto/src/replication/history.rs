@@ -1,4 +1,4 @@
-//! Which line of writes an offset counts: random names, compared for equality.
+//! Replication histories, which tell whether two offsets count the same sequence of writes.
 //!
 //! Whoever begins to write, after an election or merely after a start, draws a random [`HistoryId`] and says at which offset it
 //! took over: a *branch*. The branches that lead to a state are its history. Two states with the same branch and offset are
@@ -36,7 +36,7 @@ pub struct History {
     branches: Vec<Branch>,
 }
 
-/// What a shard's state is: to be kept with the state, and never to be ahead of it.
+/// The replication position of a shard. It is stored with the data, and must never be ahead of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The branches that led to it.
@@ -50,17 +50,18 @@ pub struct Position {
 pub enum Continuity {
     /// It is a state that this history went through.
     Continues,
-    /// They were one up to this offset; what the replica has beyond it is of another branch.
+    /// The two histories agree up to this offset; what the replica has beyond it is of another
+    /// branch.
     Forked {
         /// The last common offset.
         common: u64,
     },
-    /// Nothing can be said.
+    /// The relation cannot be determined.
     Unknown,
 }
 
 impl History {
-    /// Nothing is known.
+    /// An unknown history, without branches.
     pub const fn unknown() -> Self {
         Self {
             branches: Vec::new(),
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_in_doubt_is_unknown() {
+    fn a_state_that_cannot_be_matched_has_unknown_continuity() {
         let history = history();
         let nobody = Some(HistoryId(0xd));
         assert_eq!(history.judge(None, None, 50, 170), Continuity::Unknown);
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_branches_are_remembered() {
+    fn the_number_of_remembered_branches_is_bounded() {
         let mut history = History::begin(A, Epoch(0), 0);
         for run in 0..100 {
             history.fork(HistoryId(run + 100), Epoch(0), run as u64);
@@ -367,7 +368,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_history_comes_back(forks in prop::collection::vec((any::<u128>(), 0..3_u64, 0..1000_u64), 0..40)) {
+        fn a_history_round_trips(forks in prop::collection::vec((any::<u128>(), 0..3_u64, 0..1000_u64), 0..40)) {
             let (mut history, mut epoch) = (History::unknown(), 0);
             for (id, more, offset) in forks {
                 epoch += more;
@@ -379,7 +380,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Some(history) = History::parse(&bytes) {
                 prop_assert_eq!(History::parse(history.to_string().as_bytes()), Some(history));
             }

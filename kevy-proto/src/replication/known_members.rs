@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 
 /// The name of the file, in the data directory.
 pub const UPSTREAM_FILE: &str = "upstream.meta";
-/// The file is never longer.
+/// The maximum length of the file.
 pub const MAX_UPSTREAM_FILE_BYTES: usize = 16 * 1024;
 
 const TITLE: &str = "kevy upstream 1";
@@ -39,7 +39,7 @@ impl KnownMembers {
         self.encode_with(None)
     }
 
-    /// The same for a replica that follows `group`.
+    /// The file's text for a replica that follows `group`.
     pub fn encode_with(&self, group: Option<Addressee>) -> String {
         let head = group.map_or(TITLE.into(), |group| {
             format!("{TITLE_WITH_GROUP}\ngroup {group}")
@@ -54,7 +54,7 @@ impl KnownMembers {
         Self::decode_with_group(file).map(|(known, _)| known)
     }
 
-    /// The same, with the group that the replica follows.
+    /// Reads the file's text, with the group that the replica follows.
     pub fn decode_with_group(file: &[u8]) -> Option<(Self, Option<Addressee>)> {
         let mut lines = unseal(file, MAX_UPSTREAM_FILE_BYTES)?.lines();
         let group = match lines.next()? {

@@ -36,13 +36,13 @@ pub struct Address {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Members {
-    /// The newest epoch that it knows.
+    /// The newest epoch that the member knows.
     pub epoch: Epoch,
-    /// Whether it is the primary and has its lease.
+    /// Whether the member is the primary and has its lease.
     pub leads: bool,
     /// The primary of that epoch, if it knows one.
     pub primary: Option<Address>,
-    /// The members whose ports it knows, itself included.
+    /// The members whose ports the member knows, itself included.
     pub addresses: Vec<Address>,
     /// Its group and name, once the group has an id.
     pub speaker: Option<Addressee>,
@@ -99,7 +99,7 @@ impl Members {
         });
     }
 
-    /// An address that is none is left out: it must not cost a replica its stream.
+    /// Parses the payload. An invalid address is left out: it must not cost a replica its stream.
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
         let mut words = core::str::from_utf8(payload).ok()?.split(' ');
         let mut members = Self::default();

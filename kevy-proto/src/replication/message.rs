@@ -12,32 +12,32 @@ pub enum StreamMessage {
     Answer(Answer),
     /// An entry of the log.
     Entry(EntryFrame),
-    /// The primary is there.
+    /// A heartbeat of the primary.
     Ping {
-        /// The epoch it writes in, if it says so.
+        /// The epoch the primary writes in, if it says so.
         epoch: Option<Epoch>,
         /// The offset its next entry will have, if it says so.
         next_offset: Option<u64>,
     },
     /// A snapshot of the state at this offset follows.
     SnapshotBegin {
-        /// The last entry that is part of it.
+        /// The last entry that is part of the snapshot.
         offset: u64,
     },
     /// The next bytes of the snapshot.
     SnapshotChunk(Range<usize>),
-    /// It is complete.
+    /// The snapshot is complete.
     SnapshotEnd {
-        /// The last entry that is part of it.
+        /// The last entry that is part of the snapshot.
         offset: u64,
-        /// What all chunks were together.
+        /// The totals of all chunks, for verification.
         totals: SnapshotTotals,
     },
     /// A line that this version does not know and that may be skipped.
     Unknown,
 }
 
-/// An entry on its way.
+/// A log entry as it is sent in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryFrame {
     /// Its place: one more than that of the entry before it.
@@ -48,10 +48,10 @@ pub struct EntryFrame {
     pub payload: Range<usize>,
 }
 
-/// What a snapshot is counted by.
+/// The totals by which a snapshot is verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotTotals {
-    /// How many chunks it came in.
+    /// How many chunks the snapshot came in.
     pub chunks: u64,
     /// How many bytes they had.
     pub bytes: u64,
@@ -68,7 +68,7 @@ pub struct SnapshotDigest {
 }
 
 impl SnapshotDigest {
-    /// Nothing has passed yet.
+    /// A digest of no chunks.
     pub fn new() -> Self {
         Self {
             chunks: 0,

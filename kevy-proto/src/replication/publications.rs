@@ -16,11 +16,11 @@ const HEADER_BYTES: usize = 9;
 /// A message that was published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Published<'a> {
-    /// Where.
+    /// The channel.
     pub channel: &'a [u8],
-    /// What.
+    /// The payload.
     pub message: &'a [u8],
-    /// Whether by `SPUBLISH`.
+    /// Whether the message was published with `SPUBLISH`.
     pub sharded: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct Publications {
 }
 
 impl Published<'_> {
-    /// How much it takes in a push.
+    /// The encoded length of the message in a push.
     pub fn len_bytes(&self) -> usize {
         HEADER_BYTES + self.channel.len() + self.message.len()
     }
@@ -119,7 +119,7 @@ mod tests {
     ];
 
     #[test]
-    fn messages_come_back_once_their_last_byte_is_there() {
+    fn messages_are_decoded_once_their_last_byte_has_arrived() {
         let (mut out, limits) = (BytesMut::new(), StreamLimits::default());
         assert!(push_publications(&mut out, &[7, 0], &MESSAGES));
         let out = out.freeze();

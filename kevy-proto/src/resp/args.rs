@@ -116,7 +116,7 @@ impl RequestBuffer {
         Self::default()
     }
 
-    /// A request without arguments, with room for so many of so many bytes in all.
+    /// An empty request with room for `arguments` arguments of `bytes` bytes in total.
     pub fn with_capacity(arguments: usize, bytes: usize) -> Self {
         Self {
             bytes: BytesMut::with_capacity(bytes),
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_come_back_in_order() {
+    fn arguments_round_trip_in_order() {
         let request = RequestBuffer::from_slices([&b"set"[..], b"", b"value"]);
         let args = request.args();
         assert_eq!(args.len(), 3);

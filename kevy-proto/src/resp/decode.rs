@@ -114,7 +114,7 @@ impl Decoder {
         self.limits.bulk_bytes = bulk_bytes;
     }
 
-    /// What it holds on the heap, in bytes.
+    /// What the decoder holds on the heap, in bytes.
     #[doc(hidden)]
     pub fn heap_bytes(&self) -> usize {
         self.spans.capacity() * size_of::<Span>() + self.scratch.capacity()
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_gives_the_same_requests() {
+    fn splitting_the_input_anywhere_gives_the_same_requests() {
         let input = b"*2\r\n$4\r\nECHO\r\n$12\r\n0123456789\r\n\r\n\r\n*0\r\nPING 'a b' \r\n*-1\r\n*1\r\n$4\r\nQUIT\r\n*1\r\n+";
         let whole = requests(input, &[]);
         for first in 0..input.len() {
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn announcing_allocates_nothing_and_one_huge_request_is_forgotten() {
+    fn announced_lengths_allocate_nothing_and_a_huge_request_is_freed() {
         let mut decoder = Decoder::new();
         assert_eq!(
             decoder.decode(b"*2147483647\r\n$536870912\r\n"),

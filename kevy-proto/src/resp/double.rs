@@ -25,7 +25,7 @@ impl Default for DoubleBuffer {
 }
 
 impl DoubleBuffer {
-    /// Empty room.
+    /// An empty buffer.
     pub fn new() -> Self {
         Self {
             bytes: [0; MAX_TEXT_BYTES],
@@ -197,7 +197,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_number_comes_back(bits: u64) {
+        fn every_number_round_trips(bits: u64) {
             let number = f64::from_bits(bits);
             let mut buffer = DoubleBuffer::new();
             let back: f64 = buffer.format(number).parse().unwrap();
@@ -205,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn decimals_of_people_come_back(cents in -1_000_000_000_i64..1_000_000_000) {
+        fn short_decimals_round_trip(cents in -1_000_000_000_i64..1_000_000_000) {
             let number = cents as f64 / 100.0;
             let mut buffer = DoubleBuffer::new();
             let text = buffer.format(number);

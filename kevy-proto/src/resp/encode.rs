@@ -76,7 +76,7 @@ impl<'a> Encoder<'a> {
         self.out.len() + bytes.len() <= self.limit
     }
 
-    /// Takes the place of bytes that do not fit. The length of the buffer is what records it.
+    /// Records that bytes did not fit, by padding the buffer beyond the limit.
     #[cold]
     fn overflow(&mut self) {
         if !self.is_over_limit() {

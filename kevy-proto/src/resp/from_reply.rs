@@ -195,7 +195,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn what_is_no_value_is_a_fault() {
+    fn a_reply_that_cannot_be_converted_is_an_error() {
         let error = Reply::Error("ERR no such key".into());
         assert_eq!(
             Option::<i64>::from_reply(error),

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_agree_on_lines_without_quotes() {
+    fn split_and_unquote_agree_on_lines_without_quotes() {
         for line in [
             &b"a bc\td"[..],
             b"  x  ",

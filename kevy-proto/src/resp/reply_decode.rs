@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn malformed_replies_are_refused() {
         use ProtocolError::{InvalidLength, InvalidLine, MissingLineEnd, UnknownType};
         let cases: [(&[u8], ProtocolError); 20] = [
             (b"PING\r\n", UnknownType(b'P')),

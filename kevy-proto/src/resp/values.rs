@@ -10,10 +10,10 @@ use bytes::Bytes;
 /// Why a reply is not the value that was wanted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueFault {
-    /// It is an error reply: its text. [`Refusal::of`] knows what it means.
+    /// The reply is an error reply: its text. [`Refusal::of`] knows what it means.
     #[error("{}", String::from_utf8_lossy(.0))]
     Refused(Bytes),
-    /// It is of another type, for people.
+    /// The reply has another type, which the text describes.
     #[error("{0}")]
     Unexpected(String),
 }
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_known_by_its_text() {
+    fn a_refusal_is_recognized_by_its_error_text() {
         let wrong = "WRONGTYPE Operation against a key holding the wrong kind of value";
         assert_eq!(Refusal::of(wrong), Some(Refusal::WrongType));
         assert_eq!(Refusal::of("READONLY x"), Some(Refusal::ReadOnly));

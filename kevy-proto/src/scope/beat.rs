@@ -1,20 +1,20 @@
-//! Beats, and how they become bytes.
+//! Beats, the part of a heartbeat that carries the terms of scopes, and their encoding.
 
 use super::{Given, MoveId, Prefix, Term};
 use crate::election::{Announcement, NodeId, field, flag, frame};
 use alloc::vec::Vec;
 use bytes::{BufMut, BytesMut};
 
-/// A beat on its way.
+/// A beat with its sender and its receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BeatEnvelope {
-    /// Who says it.
+    /// The sender.
     pub from: NodeId,
-    /// To whom.
+    /// The receiver.
     pub to: NodeId,
     /// A checksum of the sender's table of members.
     pub table: u32,
-    /// What.
+    /// The content.
     pub beat: Beat,
 }
 
@@ -35,15 +35,15 @@ pub struct Beat {
 /// What a member says of one scope.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Word {
-    /// Which.
+    /// The prefix that this is about.
     pub prefix: Prefix,
-    /// The newest term that it knows.
+    /// The newest term that the member knows.
     pub term: Term,
-    /// Whom it upholds in it, and nobody else.
+    /// The only member that the sender supports as the holder of that term.
     pub holder: NodeId,
-    /// It held that term and has given it up for good.
+    /// The member held that term and has given it up for good.
     pub given: Option<Given>,
-    /// It has all keys of the scope as they were at the end of this term, or as they are.
+    /// The member has all keys of the scope as they were at the end of this term, or as they are.
     pub data: Option<Term>,
     /// What the sender is, if it is the holder.
     pub standing: Standing,
@@ -51,25 +51,25 @@ pub struct Word {
     pub moving: Option<MoveId>,
 }
 
-/// What a member is to a scope.
+/// The role of a member in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// It is not the holder.
+    /// The member is not the holder.
     Follows,
-    /// It asks to be upheld, since the holder before is not heard.
+    /// The member asks for votes, because the previous holder is silent.
     Claims,
-    /// It asks to be upheld, since this term, and all before it, were given up.
+    /// The member asks for votes, because this term, and all before it, were given up.
     Succeeds {
         /// The newest that was given up.
         given_up: Term,
     },
-    /// A majority has upheld it in this term.
+    /// A majority has voted for the member in this term.
     Won,
 }
 
 pub(super) const KIND_BEAT: u8 = 64;
 
-/// What fields are called. The first three mean the same in frames of the election.
+/// The wire tags of the fields. The first three mean the same in frames of the election.
 pub(super) mod tag {
     pub(crate) const FROM: u8 = 1;
     pub(crate) const TO: u8 = 2;
@@ -100,7 +100,7 @@ pub fn encode_beat(envelope: &BeatEnvelope, out: &mut BytesMut) {
     frame(out, KIND_BEAT, parties, |out| put_beat(out, &envelope.beat));
 }
 
-/// The same with the sender's announcement.
+/// Appends the frame of a beat, with the sender's announcement.
 pub(super) fn encode_announcing_beat(
     envelope: &BeatEnvelope,
     own: &Announcement,

@@ -1,4 +1,4 @@
-//! Beats read from bytes: never more is taken than what has come.
+//! Decodes beats, without trusting the lengths that they announce.
 
 use super::beat::{KIND_BEAT, standing, tag};
 use super::{Beat, BeatEnvelope, Given, MAX_SCOPES, MoveId, Prefix, Standing, Term, Word};
@@ -9,10 +9,10 @@ use bytes::Buf;
 /// The length, the version, the kind.
 const HEADER_BYTES: usize = 6;
 
-/// Reads the beat at the start of `buffer`, and how long it is; nothing if it has not come in whole.
+/// Reads the beat at the start of `buffer`, and how long it is; `None` if it is incomplete.
 ///
 /// # Errors
-/// Why there is none and never will be.
+/// If the bytes are malformed, whatever follows them.
 pub fn decode_beat(buffer: &[u8]) -> Result<Option<(BeatEnvelope, usize)>, FrameFault> {
     let Some(header) = buffer.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
@@ -67,7 +67,7 @@ impl Fields {
         Ok(fields)
     }
 
-    /// Keeps a field; none if it cannot be so.
+    /// Stores a field. Returns `None` if it is invalid or repeated.
     fn take(&mut self, tag: u8, bytes: &[u8]) -> Option<()> {
         match tag {
             tag::FROM => once(&mut self.from, NodeId::from_bytes(bytes).ok()),
@@ -105,7 +105,7 @@ impl Fields {
     }
 }
 
-/// Keeps a value that may stand once.
+/// Stores a value. Returns `None` if it is missing, or one was stored before.
 fn once<T>(place: &mut Option<T>, value: Option<T>) -> Option<()> {
     let value = value?;
     place.replace(value).is_none().then_some(())
@@ -122,7 +122,7 @@ fn word(bytes: &[u8]) -> Option<Word> {
         standing: reader.standing()?,
         given: reader.given().ok()?,
     };
-    // What follows is of a newer kevy.
+    // Any remaining bytes were added by a newer kevy, and are ignored.
     Some(word)
 }
 
@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_beat_comes_back_and_the_election_skips_it(envelope in envelopes()) {
+        fn a_beat_round_trips_and_the_election_skips_it(envelope in envelopes()) {
             let bytes = encoded(&envelope);
             prop_assert_eq!(is_beat(&bytes), Some(true));
             let skipped = decode_frame(&bytes).unwrap().unwrap();
@@ -287,13 +287,13 @@ mod tests {
         }
 
         #[test]
-        fn a_cut_beat_is_waited_for(envelope in envelopes(), at in any::<prop::sample::Index>()) {
+        fn a_partial_beat_waits_for_more_bytes(envelope in envelopes(), at in any::<prop::sample::Index>()) {
             let bytes = encoded(&envelope);
             prop_assert_eq!(decode_beat(&bytes[..at.index(bytes.len())]), Ok(None));
         }
 
         #[test]
-        fn a_changed_beat_is_read_without_harm(
+        fn a_changed_beat_causes_no_panic(
             envelope in envelopes(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {
@@ -309,7 +309,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             if let Ok(Some((_, length))) = decode_beat(&bytes) {
                 prop_assert!(length <= bytes.len());
             }

@@ -41,11 +41,11 @@ pub struct CopyState {
     pub newest: Generation,
     /// The keys are a complete copy, of this generation.
     pub complete: Option<Generation>,
-    /// They came from a writer, so a resync may replace them without saving them.
+    /// The keys came from a writer, so a resync may replace them without saving them.
     pub is_received: bool,
     /// A full sync or a deletion has begun and not ended.
     pub is_loading: bool,
-    /// They predate replication of scopes, and the writer may lack them.
+    /// The keys predate replication of scopes, and the writer may lack them.
     pub is_unmerged: bool,
     /// This member is the configured writer, has lost the keys, and asks for a hand-back.
     pub wants_back: bool,

@@ -38,14 +38,14 @@ pub enum IngestFrame<'a> {
         /// The target.
         to: NodeId,
     },
-    /// Some of them.
+    /// A batch of the scope's keys.
     Items {
         /// Counts these frames, from 0.
         number: u32,
         /// The keys and their values.
         items: Items<'a>,
     },
-    /// These were all.
+    /// All keys were sent. The totals let the target verify that.
     Seal {
         /// How many frames of items there were.
         frames: u32,
@@ -54,7 +54,7 @@ pub enum IngestFrame<'a> {
         /// How many bytes of keys and payloads.
         bytes: u64,
     },
-    /// The move is off.
+    /// The move is aborted.
     Abort,
 }
 

@@ -9,13 +9,13 @@ use crate::election::NodeId;
 use crate::log::checksum;
 use crate::time::UnixMillis;
 
-/// Why bytes are no frame of a move.
+/// Why bytes are not a valid frame of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IngestFault {
     /// Too few bytes.
     #[error("the frame is truncated")]
     Short,
-    /// It is of a version that is not understood.
+    /// The frame is of a version that is not understood.
     #[error("the frame has version {0}; this kevy supports {INGEST_VERSION}")]
     Version(u8),
     /// There is no such kind.
@@ -24,7 +24,7 @@ pub enum IngestFault {
     /// The checksum is wrong.
     #[error("the frame's checksum is wrong")]
     Checksum,
-    /// A member's name is none.
+    /// A member's name is invalid.
     #[error("the frame has an invalid member id")]
     Name,
     /// The items do not fill the frame, or have no key.
@@ -44,7 +44,7 @@ pub enum IngestFault {
 /// Reads the frame that `bytes` are.
 ///
 /// # Errors
-/// Why they are none.
+/// If the bytes are not exactly one valid frame.
 pub fn decode_ingest(bytes: &[u8]) -> Result<(MoveId, IngestFrame<'_>), IngestFault> {
     let Some((&version, _)) = bytes.split_first() else {
         return Err(IngestFault::Short);
@@ -110,17 +110,17 @@ pub struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// How many they are.
+    /// The number of items.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// As they stand in the frame.
+    /// The encoded items.
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// Each of them.
+    /// Iterates over the items.
     pub fn iter(&self) -> impl Iterator<Item = Item<'a>> + use<'a> {
         items_in(self.bytes)
     }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn small_frames_come_back() {
+    fn small_frames_round_trip() {
         let name = |name: &str| NodeId::new(name).unwrap();
         let frames = [
             IngestFrame::Begin {
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_must_have_come() {
+    fn a_frame_that_announces_more_than_it_holds_is_refused() {
         let huge = |count: u32, key: u32| {
             let mut bytes = Vec::from([1, kind::ITEMS, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
             bytes.extend_from_slice(&count.to_le_bytes());
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_may_follow() {
+    fn trailing_bytes_are_refused() {
         let mut bytes = frame_of(&[(Vec::new(), None, Vec::new())]);
         bytes.truncate(bytes.len() - 4);
         bytes.push(0);
@@ -277,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn items_come_back(items in owned()) {
+        fn items_round_trip(items in owned()) {
             let bytes = frame_of(&items);
             let (id, frame) = decode_ingest(&bytes).unwrap();
             prop_assert_eq!(&frame.encode(id), &bytes);
@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_is_found(items in owned(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+        fn a_damaged_frame_is_refused(items in owned(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
             let mut bytes = frame_of(&items);
             let at = at.index(bytes.len());
             prop_assert!(decode_ingest(&bytes[..at]).is_err());
@@ -301,7 +301,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(mut bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0..6_u8) {
+        fn decoding_arbitrary_bytes_does_not_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0..6_u8) {
             let _: Result<_, IngestFault> = decode_ingest(&bytes);
             if let [version, of, ..] = &mut bytes[..] {
                 (*version, *of) = (1, kind);

@@ -37,25 +37,25 @@ pub struct Heartbeat {
     reason = "independent flags of a frame"
 )]
 pub struct CopyStatus {
-    /// The newest generation that it knows of.
+    /// The newest generation that the member knows of.
     pub newest: Generation,
     /// The generation of its complete copy.
     pub complete: Option<Generation>,
-    /// How far it has written the scope's stream, or applied it; 0 if it does not know.
+    /// How far the member has written the scope's stream, or applied it; 0 if it does not know.
     pub offset: u64,
     /// As the writer: the member that is to follow because the scope moves there.
     pub invited: Option<NodeId>,
-    /// It is the writer, and accepts followers.
+    /// The member is the writer, and accepts followers.
     pub is_serving: bool,
-    /// It follows the scope, or would if the scope had a writer.
+    /// The member follows the scope, or would if the scope had a writer.
     pub is_follower: bool,
-    /// It takes the scope over if it is the best placed to.
+    /// The member takes the scope over if it is the best placed to.
     pub is_candidate: bool,
-    /// It would uphold a candidate now: no lease binds it.
+    /// The member would vote for a candidate now, because no lease binds it.
     pub is_free: bool,
-    /// It has an incomplete copy.
+    /// The member has an incomplete copy.
     pub is_loading: bool,
-    /// It is the configured writer, and asks for a hand-back.
+    /// The member is the configured writer, and asks for a hand-back.
     pub wants_back: bool,
 }
 
@@ -81,7 +81,7 @@ pub struct Subscription {
     pub prefix: Prefix,
     /// The term in which it upholds the writer.
     pub term: Term,
-    /// What its keys are, if it knows.
+    /// The position of the follower's copy, if it is known.
     pub position: Option<StreamPosition>,
     /// [`LinkFrame::Keys`] follow, which the writer adds unless it has them; an empty frame ends them.
     pub offers_keys: bool,
@@ -90,13 +90,13 @@ pub struct Subscription {
 /// One frame of a connection between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkFrame {
-    /// See there.
+    /// The sender's periodic state.
     Heartbeat(Heartbeat),
-    /// See there.
+    /// A follower's request for the stream of a scope.
     Subscribe(Subscription),
     /// The stream goes on from `position`.
     Start {
-        /// Where.
+        /// The position at which the stream continues.
         position: StreamPosition,
         /// The writer's generation.
         generation: Generation,
@@ -114,16 +114,17 @@ pub enum LinkFrame {
     Standby(Generation),
     /// The follower has a complete copy up to these offsets.
     Ack {
-        /// As safe as `appendfsync` makes it.
+        /// The offset that is as durable as `appendfsync` promises.
         applied: u64,
-        /// Synced to its disk.
+        /// The offset that is synced to the follower's disk.
         durable: u64,
     },
-    /// Flow control and keepalive: so many bytes of entries were processed since the last such frame.
+    /// Flow control and keepalive: this many bytes of entries were processed since the last such
+    /// frame.
     Credit(u64),
     /// An [`IngestFrame`](super::IngestFrame) of a move to the follower.
     Ingest(Bytes),
-    /// The answer to it.
+    /// The answer to an `Ingest` frame.
     IngestReply(Result<(), String>),
     /// Why the sender ends the stream.
     Refused(String),
@@ -148,7 +149,7 @@ pub(super) mod kind {
 pub(super) const HEADER_BYTES: usize = 9;
 
 impl LinkFrame {
-    /// How many bytes of entries it carries: what flow control counts.
+    /// How many bytes of entries the frame carries: what flow control counts.
     pub fn entries_len(&self) -> usize {
         if let Self::Keys(entries) | Self::Records(_, entries) = self {
             entries.len()

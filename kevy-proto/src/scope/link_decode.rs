@@ -11,7 +11,7 @@ use crate::log::{Entries, Entry};
 use alloc::string::String;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Why a connection cannot be read on.
+/// Why a connection cannot be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkFault {
     /// The peer speaks version 1, or elects without scopes.
@@ -19,7 +19,7 @@ pub enum LinkFault {
         "the peer runs kevy 0.1.0 or has no [cluster] scopes. Give all members the same version and the same scopes"
     )]
     Version1,
-    /// It does not begin with the preamble.
+    /// The connection does not begin with the preamble.
     #[error("the peer is not a kevy member of this version")]
     Preamble,
     /// A frame of this kind is too long.
@@ -49,7 +49,7 @@ pub fn decode_link_preamble(input: &mut BytesMut) -> Result<bool, LinkFault> {
 /// Takes the next frame off `input`, if it has come in whole. Only on a stream may frames with entries have any length.
 ///
 /// # Errors
-/// Why there is none and never will be.
+/// If the bytes are malformed, whatever follows them.
 pub fn decode_link_frame(
     input: &mut BytesMut,
     is_stream: bool,

@@ -36,7 +36,7 @@ use core::fmt::{self, Write};
 
 /// The name of the file, in the data directory.
 pub const SCOPE_MEMORY_FILE: &str = "scopes.meta";
-/// No memory of scopes is longer as a file.
+/// The maximum length of the file.
 pub const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
 /// Scopes that are not in the table any more are remembered, too.
 const MAX_RECORDS: usize = 2 * MAX_SCOPES + 1;
@@ -51,7 +51,7 @@ pub struct ScopeMemory {
     pub node: NodeId,
     /// What it knew of other scopes is lost, and not learned again yet.
     pub forgotten: bool,
-    /// Of each scope of which there is something to remember.
+    /// One record for each scope that has state to store.
     pub scopes: Vec<ScopeRecord>,
 }
 
@@ -62,7 +62,7 @@ pub struct ScopeRecord {
     pub prefix: Prefix,
     /// The newest term that is known.
     pub term: Term,
-    /// Whom the member upholds in it.
+    /// The member that this one supports as the holder of that term.
     pub holder: NodeId,
     /// The member held that term and has given it up.
     pub given: Option<Given>,
@@ -87,13 +87,13 @@ pub struct Staged {
     pub term: Term,
 }
 
-/// Why a file is no memory of scopes.
+/// Why a file is not a valid memory of scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeMemoryFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
     #[error("it is truncated or damaged")]
     Checksum,
-    /// It is of a newer format.
+    /// The file is of a newer format.
     #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
     /// Its lines are not those of a memory of scopes.
@@ -205,7 +205,7 @@ impl ScopeMemory {
     /// Reads the file's text.
     ///
     /// # Errors
-    /// Why it is no memory of scopes: see the module for what to do.
+    /// If the file is damaged, malformed or of a newer format.
     pub fn decode(file: &[u8]) -> Result<Self, ScopeMemoryFault> {
         let body = unseal(file, MAX_SCOPE_MEMORY_BYTES).ok_or(ScopeMemoryFault::Checksum)?;
         let (title, rest) = body.split_once('\n').ok_or(ScopeMemoryFault::Malformed)?;
@@ -387,12 +387,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_memory_comes_back(memory in memories()) {
+        fn a_memory_round_trips(memory in memories()) {
             prop_assert_eq!(ScopeMemory::decode(memory.encode().as_bytes()), Ok(memory));
         }
 
         #[test]
-        fn a_torn_or_changed_memory_is_none(memory in memories(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
+        fn a_truncated_or_corrupted_file_is_refused(memory in memories(), at in any::<prop::sample::Index>(), bit in 0..8_u8) {
             let text = memory.encode().into_bytes();
             let at = at.index(text.len());
             prop_assert_eq!(ScopeMemory::decode(&text[..at]), Err(ScopeMemoryFault::Checksum));
@@ -402,7 +402,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_harm(body in "(kevy scopes 1\n)?(node a\n)?[a-z0-9 \n-]{0,80}") {
+        fn decoding_arbitrary_bytes_does_not_panic(body in "(kevy scopes 1\n)?(node a\n)?[a-z0-9 \n-]{0,80}") {
             let _: Result<_, ScopeMemoryFault> = ScopeMemory::decode(sealed(&body).as_bytes());
         }
     }

@@ -57,7 +57,7 @@ pub const MAX_SCOPES: usize = 64;
 pub struct Term(pub u64);
 
 impl Term {
-    /// The one after it.
+    /// The next term.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))

@@ -11,19 +11,19 @@ pub const MAX_PREFIX_BYTES: usize = 128;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix(Arc<str>);
 
-/// Why a text is no prefix of a scope.
+/// Why a text is not a valid prefix of a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixFault {
-    /// It has no characters.
+    /// The prefix has no characters.
     #[error("the prefix is empty")]
     Empty,
-    /// It is longer than [`MAX_PREFIX_BYTES`].
+    /// The prefix is longer than [`MAX_PREFIX_BYTES`].
     #[error("the prefix is longer than {MAX_PREFIX_BYTES} bytes")]
     TooLong,
-    /// It has this character, which is white space, a control character, `,` or `=`.
+    /// The prefix has this character, which is white space, a control character, `,` or `=`.
     #[error("the prefix has the character '{}'; anything but white space, control characters, ',' and '=' is allowed", .0.escape_default())]
     Character(char),
-    /// It is no UTF-8.
+    /// The prefix is not valid UTF-8.
     #[error("the prefix is not valid UTF-8")]
     Encoding,
 }
@@ -32,7 +32,7 @@ impl Prefix {
     /// Takes a text for a prefix.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the text is empty, is too long or has a forbidden character.
     pub fn new(text: &str) -> Result<Self, PrefixFault> {
         if text.is_empty() {
             return Err(PrefixFault::Empty);
@@ -50,7 +50,7 @@ impl Prefix {
     /// Takes bytes for a prefix.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// If the bytes are empty, are too long or are not all allowed characters.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, PrefixFault> {
         if bytes.len() > MAX_PREFIX_BYTES {
             return Err(PrefixFault::TooLong);

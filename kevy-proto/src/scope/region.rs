@@ -17,7 +17,7 @@ const HAS_ALL_WRITES: u8 = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RegionStatus {
-    /// Which.
+    /// The prefix that this is about.
     pub prefix: Prefix,
     /// It is a scope of the sender's table. Otherwise it was one, and is not merged into the enclosing scope yet.
     pub is_scope: bool,
@@ -25,7 +25,7 @@ pub struct RegionStatus {
     pub newest: Generation,
     /// The generation of its complete copy.
     pub complete: Option<Generation>,
-    /// It has keys that are no complete copy.
+    /// The sender has keys that are no complete copy.
     pub is_loading: bool,
     /// If its copy is current, no follower has a write that it lacks.
     pub has_all_writes: bool,
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_is_read_as_it_was_written_and_not_from_less() {
+    fn a_region_round_trips_and_a_truncated_one_is_refused() {
         let newest = Generation {
             term: Term(3),
             number: 9,

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 /// The name of the file, in the data directory.
 pub const WRITERS_FILE: &str = "writers.meta";
-/// The file is never longer.
+/// The maximum length of the file.
 pub const MAX_WRITERS_BYTES: usize = MAX_SCOPES * 256;
 
 const TITLE: &str = "kevy writers 1\n";

@@ -28,7 +28,7 @@ enum Holding {
     Writer,
 }
 
-/// By prefix. That of the keys under no scope is empty.
+/// What a member has of each scope, by prefix. The prefix of the keys under no scope is empty.
 type Holdings = BTreeMap<Vec<u8>, Holding>;
 
 /// The file of one member, as it arrives.
@@ -64,7 +64,7 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
         size += bytes.len() as u64;
         out.write_all(&bytes).and_then(|()| out.flush())
     };
-    // In turns: a member gives up a backup that is not read.
+    // The parts are read in turns, because a member aborts a backup that is not read.
     while !parts.is_empty() {
         for part in &mut parts {
             let copied = part.copy_piece(&mut writer);

@@ -7,7 +7,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::FileKind;
 use std::fmt::Write;
 
-/// Transactions that are named; of more only the number is told.
+/// The maximum number of transactions that a report lists. The rest are only counted.
 const NAMED_TRANSACTIONS: usize = 20;
 
 /// Everything that was found. Writing to a string does not fail, so that results are not looked at.

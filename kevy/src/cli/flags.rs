@@ -8,7 +8,7 @@ use std::ffi::OsString;
 
 /// Stands for every `--tls-*`: they are all refused alike.
 const TLS: &str = "tls-*";
-/// Those that may say that TLS is off.
+/// The flags that may say that TLS is off.
 const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
 
 /// The flags that were given, with their values: kevy's own with their dashes, Redis's names without.

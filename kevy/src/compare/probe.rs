@@ -33,7 +33,7 @@ pub(super) enum Probe {
     TimeToLive,
     Cardinality,
     Dump,
-    /// From this offset or rank on.
+    /// A part of the value, from this offset or rank on.
     String(usize),
     List(usize),
     SortedSet(usize),
@@ -44,15 +44,15 @@ pub(super) enum Probe {
         cursor: u64,
     },
     Members(Vec<Bytes>),
-    /// In place of those, before Redis 6.2.
+    /// Tests one member, where `SMISMEMBER` is missing (before Redis 6.2).
     Member(Bytes),
     Fields(Vec<Bytes>),
     FieldDeadlines(Vec<Bytes>),
     StreamCounters,
-    /// From this bound on.
+    /// The entries of a stream, from this id on.
     Entries(String),
     Groups,
-    /// Of this group, from this bound on.
+    /// The pending entries of this group, from this id on.
     Pending(Bytes, String),
 }
 
@@ -75,7 +75,7 @@ pub(super) struct Mismatch {
     what: &'static str,
     /// Which server has it, if only one does.
     pub(super) only_on: Option<usize>,
-    /// Of both replies.
+    /// A hash of both replies.
     digest: u64,
 }
 
@@ -100,7 +100,7 @@ impl Probe {
         }
     }
 
-    /// Whether it asks for a chosen number of a value's elements.
+    /// Whether the probe asks for a chosen number of a value's elements.
     pub(super) fn is_paged(&self) -> bool {
         matches!(
             self,

@@ -52,7 +52,7 @@ impl Server {
             let password = std::env::var_os("REDISCLI_AUTH");
             let password = password
                 .ok_or_else(|| server.fault("it wants a password: put that in REDISCLI_AUTH"))?;
-            // Not the server's words, which may repeat the password.
+            // The server's error text is not shown, because it may repeat the password.
             let login = server.call(&[
                 b"AUTH",
                 user.unwrap_or("default").as_bytes(),

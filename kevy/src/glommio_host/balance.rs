@@ -15,13 +15,13 @@ const MAX_WAITING: usize = 1024;
 /// One shard's view of all that accept. `C` is a connection.
 pub(crate) struct Balancer<C> {
     own: usize,
-    /// The first so many shards get connections.
+    /// The number of shards, counted from shard 0, that get connections.
     targets: usize,
     shards: Arc<[CachePadded<Inbox<C>>]>,
 }
 
 struct Inbox<C> {
-    /// Its clients, those that wait included.
+    /// The shard's number of clients, including those that wait in this inbox.
     clients: Arc<AtomicUsize>,
     waiting: Mutex<Vec<(C, Assigned)>>,
     has_waiting: AtomicBool,
@@ -69,7 +69,7 @@ impl<C> Inbox<C> {
 }
 
 impl<C> Balancer<C> {
-    /// One for each of the shards that these bells wake.
+    /// Creates a balancer for each of the shards that these bells wake.
     pub(crate) fn for_shards(bells: impl Iterator<Item = Bell>) -> Vec<Self> {
         let inbox = |bell| Inbox {
             clients: Arc::default(),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_that_takes_nothing_gets_a_bounded_number() {
+    fn the_inbox_of_a_stalled_shard_is_bounded() {
         let all = balancers(2);
         let kept: Vec<_> = (0..3000)
             .filter_map(|number| all[0].place(number))

@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime};
 /// those in the midst of it, and those of different shards.
 static ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
 
-/// Time since the machine was started, also while it slept: who wakes up must find its lease expired.
+/// Time since the machine was started, also while it slept: a node that wakes up must find its
+/// lease expired.
 fn since_boot() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
     // Neither is negative, nor does the kernel say more than a second of nanoseconds.

@@ -1,9 +1,10 @@
 //! Connections that a shard asks for ([`Transport::connect`](kevy_node::host::Transport::connect)), until they are made.
 //!
-//! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. If it fails or is slow, the
-//! name's [last good addresses](kevy_replicate::names) stand in. Addresses are tried one
-//! after the other, without blocking; the shard's poller says when one has an end. One that is silent makes way for the others, and
-//! is tried again after them with twice the patience.
+//! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. If
+//! it fails or is slow, the name's [last good addresses](kevy_replicate::names) stand in. Addresses
+//! are tried one after the other, without blocking; the shard's poller says when one has succeeded
+//! or failed. One that is silent makes way for the others, and is tried again after them with twice
+//! the timeout.
 
 use super::listener::set_tcp_options;
 use super::mesh::Bell;
@@ -31,7 +32,7 @@ const FIRST_PATIENCE: Duration = Duration::from_millis(300);
 #[derive(Debug)]
 struct Attempt {
     number: u64,
-    /// Where it will be, should it be made.
+    /// The slot that the connection gets if it succeeds.
     slot: Slot,
     until: Instant,
     /// When the address that is tried makes way for the next; `until` at the latest.
@@ -40,9 +41,9 @@ struct Attempt {
     patience: Duration,
     /// What is tried at the moment; none: the name is being looked up.
     trying: Option<(SocketAddr, Socket)>,
-    /// Addresses that are still to be tried, each with its patience.
+    /// Addresses that are still to be tried, each with its timeout.
     untried: VecDeque<(SocketAddr, Duration)>,
-    /// How the last one that was tried ended, or what it is that takes so long.
+    /// The reason to report on failure: the last address's error, or the step that is slow.
     reason: String,
 }
 
@@ -74,7 +75,7 @@ impl Attempt {
 /// A connection that was made. Its socket is registered with the poller as its slot.
 #[derive(Debug)]
 pub(crate) struct Made {
-    /// The number it was asked with.
+    /// The number that the shard gave its connect request.
     pub(crate) number: u64,
     /// Does not block, and has the options of client connections.
     pub(crate) socket: Socket,
@@ -87,11 +88,11 @@ pub(crate) struct Made {
 /// A connection that was not made.
 #[derive(Debug)]
 pub(crate) struct Failed {
-    /// The number it was asked with.
+    /// The number that the shard gave its connect request.
     pub(crate) number: u64,
     /// The slot that is free again; none if it was refused one.
     pub(crate) slot: Option<Slot>,
-    /// Why.
+    /// Why the connection failed.
     pub(crate) reason: String,
 }
 
@@ -190,7 +191,7 @@ impl Connecting {
         self.failed.drain(..)
     }
 
-    /// The poller reports something of `slot`; the connection, if it is made now.
+    /// Handles readiness of `slot`. Returns the connection if it is established now.
     pub(crate) fn handle_ready(&mut self, slot: Slot, registry: &Registry) -> Option<Made> {
         let mut attempt = self.take(|attempt| attempt.slot == slot && attempt.trying.is_some())?;
         let (address, socket) = attempt.trying.take()?;
@@ -329,7 +330,7 @@ fn open(
     Ok(socket)
 }
 
-/// The other side and ours of a connection that is made; none: not yet.
+/// The peer's address and the local one, or `None` while the socket is still connecting.
 fn ends(socket: &Socket) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
     if let Some(error) = socket.take_error()? {
         return Err(error);
@@ -341,7 +342,8 @@ fn ends(socket: &Socket) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
     };
     let local = socket.local_addr()?.as_socket();
     let ends = peer.zip(local);
-    // A port that the system gives to outgoing connections and that nobody listens on can meet itself.
+    // A socket can connect to itself if nobody listens on the target port and the kernel picks that
+    // port as the source.
     if ends.is_some_and(|(peer, local)| peer == local) {
         return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
     }

@@ -8,13 +8,13 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// Where the kernel counts.
+/// The kernel's scheduling statistics of the calling thread.
 const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
 /// How often the count is read, at most: reading takes a microsecond or two.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
-/// The same under lasting contention.
+/// The sampling interval under lasting contention.
 const LASTING_INTERVAL: Duration = Duration::from_millis(20);
-/// Longer ago than this, a sample says nothing of now.
+/// A sample older than this is out of date.
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
 /// Kept waiting for more than one in this many nanoseconds, the core is contended.
 const CONTENDED_ONE_IN: u64 = 10;
@@ -61,7 +61,7 @@ impl Contention {
         self.was_contended(now)
     }
 
-    /// The same by the samples so far.
+    /// Whether the core is contended at `now`, without taking a new sample.
     #[inline]
     pub(crate) fn was_contended(&self, now: u64) -> bool {
         now < self.contended_until
@@ -72,7 +72,7 @@ impl Contention {
         self.is_contended(now) && self.hold >= LASTING_HOLD
     }
 
-    /// Takes in that the thread was kept waiting for `waited` nanoseconds in all its life.
+    /// Records that the thread was kept waiting for `waited` nanoseconds since it started.
     fn sample(&mut self, now: u64, waited: u64) {
         let elapsed = now.saturating_sub(self.sampled_at);
         let kept_waiting = waited.saturating_sub(self.waited);
@@ -83,7 +83,7 @@ impl Contention {
             self.contended_until = now + self.hold.as_nanos() as u64;
             self.hold = (self.hold * 2).min(HOLD.1);
         } else if now > self.contended_until + self.hold.as_nanos() as u64 {
-            // Free for as long as it was contended.
+            // The core has been free for as long as it was contended, so the backoff is reset.
             self.hold = HOLD.0;
         }
     }
@@ -126,13 +126,13 @@ mod tests {
     }
 
     #[test]
-    fn contention_that_returns_is_believed_for_longer() {
+    fn recurring_contention_is_assumed_to_last_longer() {
         let mut contention = watched();
         let (mut now, mut waited) = (1000 * MS, 0);
         for _ in 0..20 {
             now = (now + 10 * MS).max(contention.contended_until);
             waited += 10 * MS;
-            // What happened while nobody looked is no news.
+            // Waiting time from before a long gap between samples is ignored.
             contention.sample(now, waited);
             now += 10 * MS;
             waited += 10 * MS;
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kernel_counts_on_this_machine() {
+    fn scheduler_statistics_are_readable_on_this_machine() {
         let counts = File::open(SCHEDSTAT).unwrap();
         assert!(read_waited(&counts).is_some());
     }

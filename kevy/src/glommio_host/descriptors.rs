@@ -6,9 +6,9 @@
 use kevy_node::host::Door;
 use rustix::process::{Resource, getrlimit};
 
-/// Kept for each shard's files and outgoing connections.
+/// Descriptors reserved for each shard's files and outgoing connections.
 const FOR_FILES: u64 = 10;
-/// Kept besides for the connections of replicas and members to each shard.
+/// Further descriptors reserved for the connections of replicas and members to each shard.
 const FOR_PEERS: u64 = 16;
 
 /// How many descriptors accepted connections must leave free.

@@ -47,7 +47,7 @@ struct Shared {
 #[derive(Clone, Debug)]
 struct OpenFile {
     file: Rc<BufferedFile>,
-    /// Its name may not be durable.
+    /// The file is new, so its directory entry may not be durable.
     is_new: bool,
 }
 
@@ -105,7 +105,7 @@ impl GlommioDisk {
         self.spawn(task, async move { shared.perform(file, action).await });
     }
 
-    /// The same for the scrub, on the executor's thread for blocking calls.
+    /// Begins an uncached operation for the scrub, on the executor's thread for blocking calls.
     pub(crate) fn start_uncached(&self, DiskOperation { task, file, action }: DiskOperation) {
         let directory = self.shared.directory.clone();
         let work = move || uncached::perform(&directory, &file, action);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_operations_are_collected() {
+    fn completed_operations_are_collected() {
         in_directory(async |path: &Path| {
             let outstanding = Outstanding::default();
             let disk = GlommioDisk::new(path, Arc::default(), outstanding.clone());

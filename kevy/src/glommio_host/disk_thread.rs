@@ -91,7 +91,7 @@ impl DiskThread {
         self.send(Request::Perform(operation));
     }
 
-    /// The same for the scrub.
+    /// Begins an uncached operation for the scrub.
     pub(super) fn begin_uncached(&mut self, operation: DiskOperation) {
         self.under_way += 1;
         self.send(Request::PerformUncached(operation));

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_differ() {
+    fn successive_random_numbers_differ() {
         let mut entropy = HostEntropy;
         let drawn: std::collections::HashSet<_> = (0..64).map(|_| entropy.next_u64()).collect();
         assert_eq!(drawn.len(), 64);

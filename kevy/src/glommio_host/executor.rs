@@ -30,7 +30,7 @@ impl Outstanding {
         Guard(Rc::clone(&self.0))
     }
 
-    /// Whether there is any.
+    /// Whether any operation is outstanding.
     pub(crate) fn any(&self) -> bool {
         self.0.get() > 0
     }
@@ -52,7 +52,7 @@ pub(crate) async fn give_way() {
         let mut timer = Timer::new(delay);
         if poll_once(&mut timer).await.is_none() {
             suspend().await;
-            // Behind the tasks that were woken together with this one.
+            // Yielding lets the tasks that were woken together with this one run first.
             return yield_now().await;
         }
         delay *= 2;

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-/// A shard counts as idle after so many waits in a row that brought no event.
+/// A shard counts as idle after this many waits in a row that brought no event.
 const EMPTY_WAITS: u32 = 2;
 
 /// One shard's view of the pollers of all shards. The default knows none, and is never idle.
@@ -30,7 +30,7 @@ pub(crate) struct Idleness {
 }
 
 impl Idleness {
-    /// One for each poller.
+    /// Creates one view for each poller.
     ///
     /// # Errors
     /// As `dup(2)`.

@@ -68,7 +68,7 @@ impl Listener {
         }
     }
 
-    /// Which door this is.
+    /// The kind of port that this listener serves.
     pub(crate) fn door(&self) -> Door {
         self.door
     }

@@ -87,7 +87,7 @@ impl Doorbell {
         self.is_signalled.load(Ordering::SeqCst)
     }
 
-    /// That shutdown was aborted.
+    /// Forgets the signal, because its shutdown was aborted.
     pub(crate) fn forget_signal(&self) {
         self.is_signalled.store(false, Ordering::SeqCst);
     }

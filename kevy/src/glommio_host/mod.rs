@@ -120,14 +120,14 @@ pub(crate) struct GlommioHost {
     clock: HostClock,
     outstanding: Outstanding,
     wakeups: Wakeups,
-    /// At most one of these two.
+    /// At most one of this field and the next is set, depending on the runtime.
     disk: Option<GlommioDisk>,
     disk_thread: Option<DiskThread>,
     syncer: Option<Syncer>,
     segment: Arc<OpenSegment>,
-    /// What was learned of waiting for clients.
+    /// The adaptive polling budget for waiting on clients.
     client_spin: Spin,
-    /// What was learned of waiting for other shards' answers.
+    /// The adaptive polling budget for waiting on other shards' answers.
     answer_spin: Spin,
     contention: Contention,
     pinning: Pinning,
@@ -332,7 +332,8 @@ impl Storage for GlommioHost {
             thread.collect(events);
         }
         if let Some(event) = self.syncer.as_mut().and_then(Syncer::poll) {
-            // The replies of all shards wait for it, so it must not queue behind a slow request.
+            // The replies of all shards wait for this sync result, so it must not queue behind a
+            // slow request.
             events.insert(0, event);
         }
     }

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 /// How long a pause lasts, without the kernel's timer slack.
 pub(crate) const PAUSE: Duration = Duration::from_micros(100);
-/// A pause pays if it gathers events of so many connections.
+/// A pause pays if it gathers events of this many connections.
 const WORTHWHILE_EVENTS: usize = 6;
 /// How many pauses that did not pay are forgiven after a run of those that did.
 const MOST_CREDIT: u32 = 8;
 /// For how many waits there is no pause after that, at first and at most.
 const WAITS_OFF: (u32, u32) = (32, 1024);
 
-/// What pauses have brought lately.
+/// Decides whether to pause, by how many events recent pauses have gathered.
 #[derive(Debug)]
 pub(crate) struct Moderation {
     credit: u32,
@@ -43,7 +43,7 @@ impl Moderation {
         self.waits_off > 1 && !self.begin()
     }
 
-    /// A pause has gathered so many events.
+    /// A pause has gathered the given number of events.
     pub(crate) fn gathered(&mut self, events: usize) {
         if events >= WORTHWHILE_EVENTS {
             self.credit = (self.credit + 2).min(MOST_CREDIT);

@@ -47,16 +47,16 @@ pub(crate) struct Arrival {
 struct Connection {
     socket: OwnedFd,
     is_unix: bool,
-    /// A send took less than all: the next writability is news.
+    /// A send was partial, so the shard must be told when the socket is writable again.
     is_blocked: bool,
     /// The poller saw the end of the stream: a short read is not the last one.
     has_ended: bool,
     /// Its last read was short enough to be made ahead.
     is_brief: bool,
     ahead: Option<Ahead>,
-    /// None if it is no client's.
+    /// Counts the connection towards `maxclients`. `None` if it is not a client's.
     _counted: Option<Counted>,
-    /// None if it cannot move.
+    /// None if the connection cannot move.
     assigned: Option<Assigned>,
     traffic: Traffic,
     destination: Option<Destination>,
@@ -99,7 +99,7 @@ pub(crate) struct Network {
     poll: Poll,
     ready: Events,
     listeners: Vec<Listener>,
-    /// For each of them, whether the poller has it.
+    /// For each listener, whether it is registered with the poller.
     is_watched: Vec<bool>,
     /// Listeners that may have more to accept although no edge will tell.
     unfinished_listeners: Vec<usize>,
@@ -108,9 +108,9 @@ pub(crate) struct Network {
     has_accept_fault: bool,
     connections: Vec<Option<Connection>>,
     free: Slots,
-    /// Closed in this turn: free in the next.
+    /// The slots that were closed in this turn, which become free in the next.
     closed: Vec<Slot>,
-    /// Read short although the stream has ended.
+    /// The connections whose end of stream is still unread after a short read.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
     /// Carries the links of replicas to their shards, also to those that accept no clients.
@@ -458,7 +458,8 @@ impl Network {
 
     /// A connection that the shard asked for; the poller knows it already.
     fn admit_made(&mut self, slot: Slot, made: Made, events: &mut Vec<Event>) {
-        // There may be one for each client, so they must leave the reserve alone as clients do.
+        // There may be one forwarding connection for each client, so they must leave the reserve
+        // alone as clients do.
         if kevy_node::scopes::is_of_forwarding(made.number)
             && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(Door::Main)
         {

@@ -48,7 +48,7 @@ pub(crate) enum Unfit {
 /// # Errors
 /// What is missing.
 pub(crate) fn check_uring() -> Result<(), Unfit> {
-    // The rings of all shards count against it.
+    // The rings of all shards count against the limit on locked memory.
     let maximum = getrlimit(Resource::Memlock).maximum;
     let _ = setrlimit(
         Resource::Memlock,

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 /// How much is read ahead from a connection. One that has sent more at once is left alone, since that would take two reads.
 pub(super) const AHEAD_BYTES: usize = 512;
-/// From how many ready connections on it pays.
+/// The number of ready connections from which reading ahead pays off.
 pub(super) const FEWEST_CONNECTIONS: usize = 4;
 /// How many unused buffers are kept.
 const SPARE_BUFFERS: usize = 256;

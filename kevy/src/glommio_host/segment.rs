@@ -53,7 +53,7 @@ impl OpenSegment {
         (*name == operation.file).then(|| Arc::clone(file))
     }
 
-    /// Closes it if it has this name.
+    /// Closes the open segment if it has this name.
     pub(crate) fn close(&self, name: &str) {
         self.lock().take_if(|(open, _)| **open == *name);
     }

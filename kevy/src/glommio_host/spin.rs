@@ -23,7 +23,7 @@ const SHORTEST_SPIN: Duration = Duration::from_micros(8);
 const FAILURES_ALLOWED: u32 = 8;
 /// For how many waits polling is off at first, and at most.
 const WAITS_OFF: (u32, u32) = (16, 4096);
-/// What one kind of waiting has taught.
+/// The adaptive polling budget for one kind of wait.
 #[derive(Debug)]
 pub(crate) struct Spin {
     allowed: bool,
@@ -34,7 +34,7 @@ pub(crate) struct Spin {
 }
 
 impl Spin {
-    /// Nothing learned yet. Not `allowed` (fewer cores than shards): never polls.
+    /// Starts with no budget. Unless `allowed`, as with fewer cores than shards, it never polls.
     pub(crate) fn new(allowed: bool) -> Self {
         Self {
             allowed,

@@ -5,7 +5,8 @@ use super::pinning::Demand;
 use kevy_node::host::{Load, Slot, Spread};
 use kevy_proto::time::Instant;
 
-/// The traffic of connections is counted in periods of so many nanoseconds, a power of two near 70 ms.
+/// The traffic of connections is counted in periods of this many nanoseconds, a power of two near
+/// 70 ms.
 const PERIOD_NANOS: u64 = 1 << 26;
 
 impl GlommioHost {

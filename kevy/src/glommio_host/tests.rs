@@ -373,7 +373,7 @@ fn no_message_waits_for_a_wake_up_that_is_lost() {
 }
 
 #[test]
-fn nor_does_one_while_glommio_has_work() {
+fn no_wake_up_is_lost_while_glommio_has_work() {
     for (window, hops) in [(1, 400), (64, 40)] {
         bounce(window, hops, true);
     }

@@ -41,7 +41,7 @@ impl Preload {
         }
     }
 
-    /// Hands all of it to shard 0, which has not had a turn yet.
+    /// Hands the keys and libraries to shard 0, which has not had a turn yet.
     pub(crate) fn put_into(mut self, shard: &mut Shard) -> io::Result<()> {
         for request in &self.libraries {
             let loaded = shard.preload_library(request.args());

@@ -19,7 +19,7 @@ use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The auxiliary records that kevy begins an RDB file with lie within so many bytes.
+/// The auxiliary records that kevy begins an RDB file with lie within this many bytes.
 const HEAD_BYTES: u64 = 256;
 
 /// With a log, makes the directory's data of the files that count, if it has none. Without one, returns what the server begins with.

@@ -22,7 +22,8 @@ use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 use std::path::Path;
 
-/// How much is in memory before it is written, if nothing that follows can concern it: an estimate, in bytes.
+/// The estimated bytes of keys that are kept in memory before they are written, if no later request
+/// can change them.
 const MEMORY_BYTES: usize = 64 << 20;
 /// Commands of append-only files that change nothing that kevy has.
 const NOT_KEPT: [&[u8]; 5] = [
@@ -42,7 +43,7 @@ pub(super) struct Loader {
     replayer: Replayer,
     /// The one database to take, as database 0. Otherwise all keep their numbers.
     chosen: Option<u64>,
-    /// The one that what comes next is for.
+    /// The database that the next keys and requests belong to.
     current: u64,
     /// See [`newer::limits_entries_read`].
     limits_entries_read: bool,
@@ -50,7 +51,8 @@ pub(super) struct Loader {
     libraries: LibrarySet,
     /// The keys of unsupported types, if those are to be left out.
     skipped: Option<Skipped>,
-    /// Where keys go that nothing that follows can concern, and those that are there at the end.
+    /// Writes keys to the data directory: early if no later request can change them, and otherwise
+    /// at the end.
     placing: Option<Placing>,
     /// How much is in memory before it is written.
     pub(super) memory_bytes: usize,
@@ -58,13 +60,13 @@ pub(super) struct Loader {
 
 /// Why a request is not carried out.
 enum Refusal {
-    /// What the command says.
+    /// The command replied with this error.
     Reply(ErrorReply),
-    /// It moves keys from one database to another, and only one is taken.
+    /// The request moves keys from one database to another, and only one is taken.
     BetweenDatabases,
     /// It is a command that does not belong into an append-only file.
     Misplaced,
-    /// It writes a key of this type.
+    /// The request writes a key of this type.
     Unsupported(String),
 }
 
@@ -72,7 +74,8 @@ impl Loader {
     /// A loader of the keys of database `chosen`, or of all.
     pub(super) fn new(seed: u64, now: Now, chosen: Option<u64>) -> Self {
         let mut keyspace = Keyspace::new(seed);
-        // What was there when a request was made must be there when it is carried out.
+        // No key expires during the replay, so that each request finds the keys that it found
+        // originally.
         keyspace.set_expiry_mode(ExpiryMode::Ignore);
         Self {
             keyspace,
@@ -123,7 +126,7 @@ impl Loader {
             {
                 return Err(TransferError::Empty(path.to_owned()));
             }
-            // An increment to which nothing was added yet.
+            // An empty incremental file has nothing to load.
             return Ok(());
         };
         if first.starts_with(b"*") || first.starts_with(b"#") {
@@ -325,7 +328,7 @@ impl Loader {
             self.report.requests += 1;
             return self.libraries.apply(args).map_err(Refusal::Reply);
         }
-        // All databases are this one, too.
+        // `FLUSHALL` also empties the chosen database, whichever one is selected.
         if !self.is_wanted() && !is(b"FLUSHALL") {
             let elsewhere = self.report.elsewhere.entry(self.current).or_default();
             elsewhere.requests += 1;
@@ -399,7 +402,8 @@ impl Loader {
         self.chosen.is_none_or(|chosen| chosen == self.current)
     }
 
-    /// The keys that were not written yet, those left out whose time has come since; where they go; and what was done.
+    /// Ends the load. Returns the unwritten keys without the expired ones, their destination and
+    /// the report.
     pub(super) fn finish(mut self) -> Loaded {
         let is_due = |at: kevy_proto::time::UnixMillis| at <= self.now.unix;
         let due = self
@@ -431,7 +435,7 @@ pub(super) struct Loaded {
     pub(super) keyspace: Keyspace,
     /// The requests that load the libraries of functions.
     pub(super) libraries: Vec<RequestBuffer>,
-    /// Where both go.
+    /// The destination of the keys and the libraries.
     pub(super) placing: Option<Placing>,
     /// What was done.
     pub(super) report: Report,

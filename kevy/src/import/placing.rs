@@ -58,7 +58,7 @@ impl Placing {
         })
     }
 
-    /// That was all: makes it a data directory, with the libraries of functions that `libraries` load.
+    /// Completes the data directory, with the libraries of functions that `libraries` load.
     pub(super) fn finish(mut self, libraries: &[RequestBuffer]) -> Result<(), TransferError> {
         self.fingerprints.sort_unstable();
         let mut pairs = self.fingerprints.windows(2);

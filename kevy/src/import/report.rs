@@ -12,7 +12,7 @@ pub(super) struct Report {
     pub(super) libraries: u64,
     /// Requests of append-only files that were carried out.
     pub(super) requests: u64,
-    /// Keys whose time had come.
+    /// Keys that had expired.
     pub(super) expired: u64,
     /// Keys without elements, left by faults of old versions of Redis.
     pub(super) empty: u64,

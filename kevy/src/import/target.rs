@@ -87,7 +87,7 @@ pub(super) fn remove_marker(directory: &Path) {
 /// Removes what an import has written, durably.
 fn remove_data(directory: &Path) -> io::Result<()> {
     let mut names = names(directory)?;
-    // The layout first: with it the rest would count.
+    // The layout goes first, because with it a partly removed directory would count as data.
     names.sort_by_key(|name| name != LAYOUT_FILE);
     for name in names {
         let is_layout = name.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&name) == LAYOUT_FILE;

@@ -90,7 +90,7 @@ const PREAMBLE: &[u8] = b"\xfa\x08aof-base\xc0\x01";
 const KEY: &[u8] = b"\0\x01a\x01v";
 
 #[test]
-fn keys_are_loaded_but_for_those_whose_time_has_come() {
+fn keys_are_loaded_unless_they_have_expired() {
     let past = [b"\xfc", &1_i64.to_le_bytes()[..], b"\0\x01b\x01v"].concat();
     let (keys, report) = one(&rdb(&[KEY, &past, b"\x02\x01c\0"]), None).unwrap();
     assert_eq!(keys, ["a=v"]);
@@ -181,7 +181,7 @@ fn all_databases_are_taken_or_one() {
 }
 
 #[test]
-fn requests_are_carried_out_as_if_it_were_then() {
+fn requests_are_replayed_before_keys_expire() {
     let bytes = requests(&[
         "SELECT 0",
         "SET a 1",
@@ -216,7 +216,7 @@ fn an_append_only_file_may_begin_with_an_rdb_file() {
 }
 
 #[test]
-fn what_is_unfinished_at_the_end_is_left_out() {
+fn an_incomplete_tail_is_left_out() {
     let bytes = requests(&["SET a 1", "MULTI", "SET a 2"]);
     let whole = requests(&["SET a 1"]).len();
     let (keys, report) = one(&bytes, None).unwrap();
@@ -257,7 +257,7 @@ fn a_directory_is_read_in_the_order_of_its_manifest() {
 }
 
 #[test]
-fn what_cannot_be_carried_out_is_named() {
+fn a_request_that_cannot_be_replayed_is_named_in_the_error() {
     for (line, part) in [
         ("NONE x 0", "NONE cannot be replayed: ERR unknown command"),
         ("EVAL x 0", "EVAL cannot be replayed"),

@@ -33,7 +33,8 @@ fn allocate(bytes: usize) -> *mut u8 {
 }
 
 /// # Safety
-/// The block has so many bytes and no unusual alignment, is this allocator's, and is not used any more.
+/// The block has `bytes` bytes and no unusual alignment, is this allocator's, and is not used any
+/// more.
 #[inline(never)]
 unsafe fn free(block: *mut u8, bytes: usize) {
     // SAFETY: the caller's guarantees, and the invariant.
@@ -139,7 +140,7 @@ fn keep_buffers_in_small_pages() {
     }
 }
 
-/// Of the arena that serves allocations now. It is not aligned to a chunk.
+/// The start of the arena that serves allocations now. It is not aligned to a chunk.
 fn arena_start() -> Option<NonNull<c_void>> {
     let block = std::hint::black_box(Box::new(0_u8));
     // SAFETY: the block is live, so its page stays.
@@ -239,7 +240,7 @@ mod tests {
 
     /// A version of mimalloc that numbers them differently fails here.
     #[test]
-    fn the_options_have_their_numbers() {
+    fn the_mimalloc_option_numbers_are_correct() {
         // SAFETY: the options exist, and no test sets them.
         let default = |option| unsafe { libmimalloc_sys::mi_option_get(option) };
         let options = [PURGE_DELAY, PAGE_MAX_RECLAIM, PAGE_MAX_RECLAIM + 1];

@@ -8,23 +8,23 @@ use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// From how much resident memory on they are used: so much, and [`SHARD_BYTES`] for each shard.
+/// Huge pages are used from this much resident memory on, plus [`SHARD_BYTES`] for each shard.
 const BASE_BYTES: u64 = 40 << 20;
 const SHARD_BYTES: u64 = 8 << 20;
-/// How far below `maxmemory` they go off: so much, and [`SHARD_BYTES`] for each shard.
+/// Huge pages are turned off this far below `maxmemory`, plus [`SHARD_BYTES`] for each shard.
 const MARGIN_BYTES: u64 = 48 << 20;
 
-/// Whether this program has turned them off. If whoever started it had, they stay off.
+/// Whether this program has turned huge pages off. If whoever started it had, they stay off.
 static IS_SWITCHED: AtomicBool = AtomicBool::new(false);
 
-/// Turns them off. It runs before `main`, and so must neither allocate nor panic.
+/// Turns huge pages off. It runs before `main`, and so must neither allocate nor panic.
 pub(super) extern "C" fn turn_off() {
     let were_on = transparent_huge_pages_are_disabled() == Ok(false);
     let is_switched = were_on && disable_transparent_huge_pages(true).is_ok();
     IS_SWITCHED.store(is_switched, Relaxed);
 }
 
-/// Allows them or not, if that is this program's to decide.
+/// Allows or forbids huge pages, if that is this program's to decide.
 pub(crate) fn allow_huge_pages(are_allowed: bool) {
     if IS_SWITCHED.load(Relaxed) {
         // The same call has worked before.
@@ -32,7 +32,7 @@ pub(crate) fn allow_huge_pages(are_allowed: bool) {
     }
 }
 
-/// The switch of a server.
+/// Switches huge pages on and off for a server.
 #[derive(Debug, Default)]
 pub(super) struct HugePages {
     are_wanted: bool,
@@ -41,14 +41,14 @@ pub(super) struct HugePages {
 }
 
 impl HugePages {
-    /// Turns them on or off, as the size of the process asks.
+    /// Turns huge pages on or off, as the size of the process asks.
     pub(super) fn adjust(&mut self, resident_bytes: u64, limit_bytes: u64, shards: u16) {
         self.are_wanted = are_wanted(self.are_wanted, resident_bytes, shards)
             && !is_near(limit_bytes, resident_bytes, shards);
         self.switch();
     }
 
-    /// Keeps them off until [`Self::resume`].
+    /// Keeps huge pages off until [`Self::resume`].
     pub(super) fn suspend(&mut self) {
         self.is_suspended = true;
         self.switch();
@@ -67,7 +67,8 @@ impl HugePages {
     }
 }
 
-/// They go off at a lower size than on, so that a heap near the limit does not change back and forth.
+/// Huge pages go off at a lower size than on, so that a heap near the limit does not change back
+/// and forth.
 fn are_wanted(are_on: bool, resident_bytes: u64, shards: u16) -> bool {
     let limit = BASE_BYTES + SHARD_BYTES * u64::from(shards);
     resident_bytes >= if are_on { limit / 4 * 3 } else { limit }
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn they_are_off_until_the_suspension_ends() {
+    fn huge_pages_are_off_until_the_suspension_ends() {
         let mut pages = HugePages::default();
         pages.adjust(1 << 30, 0, 2);
         assert!(pages.are_on);
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn they_end_before_the_heap_reaches_maxmemory() {
+    fn huge_pages_are_turned_off_before_the_heap_reaches_maxmemory() {
         let near = |limit: u64, megabytes: u64| is_near(limit << 20, megabytes << 20, 2);
         assert!(!near(200, 136) && near(200, 137) && near(200, 300));
         assert!(!near(0, 300));

@@ -21,7 +21,8 @@ const GARBAGE_QUEUE_VALUES: usize = 4096;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often unused memory goes back to the system.
 const PURGE_INTERVAL: Duration = Duration::from_millis(250);
-/// The same for a process that has outgrown `maxmemory`. Its buffers would otherwise stay at their peaks of each interval.
+/// The purge interval of a process that has outgrown `maxmemory`. Its buffers would otherwise stay
+/// at their peaks of each interval.
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A shard's end of the thread, which ends when the last of these is dropped.
@@ -38,7 +39,7 @@ struct Shared {
     /// `maxmemory`.
     limit_bytes: AtomicU64,
     huge_pages: Mutex<HugePages>,
-    /// A shard has suspended them since the thread's last look.
+    /// A shard has suspended huge pages since the thread's last look.
     has_suspension: AtomicBool,
 }
 
@@ -95,7 +96,8 @@ fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
             let limit_bytes = shared.limit_bytes.load(Relaxed);
             let mut huge_pages = shared.huge_pages();
             huge_pages.adjust(resident_bytes, limit_bytes, shards);
-            // Under the lock, so that a shard that finds the flag cleared suspends them after this.
+            // Under the lock, so that a shard that finds the flag cleared suspends huge pages after
+            // this.
             if !shared.has_suspension.swap(false, Relaxed) {
                 huge_pages.resume();
             }

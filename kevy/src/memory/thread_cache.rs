@@ -32,7 +32,7 @@ pub(super) struct Class {
     bytes: u16,
 }
 
-/// By the number of words.
+/// The size class of a block, by its number of words.
 static CLASS_OF: [Class; LARGEST_BYTES / WORD_BYTES + 1] = {
     let mut class = Class { index: 0, bytes: 8 };
     let (mut all, mut words) = ([class; _], 0);
@@ -67,7 +67,7 @@ impl Class {
 struct ThreadCache {
     /// Invariant: each begins a list of unused blocks of its class, which nothing else points to.
     first: [Cell<*mut u8>; CLASSES],
-    /// None until the thread has opened it.
+    /// The free capacity, which is 0 until the thread first flushes the cache.
     room_bytes: Cell<usize>,
 }
 
@@ -102,7 +102,7 @@ fn pop(list: &Cell<*mut u8>) -> Option<NonNull<u8>> {
     // SAFETY: `keep` has written the link into the block's first word.
     let next: *mut u8 = unsafe { block.cast().read() };
     list.set(next);
-    // SAFETY: so has it for the next block, if there is one.
+    // SAFETY: `keep` has also initialised the first word of the next block, if there is one.
     if let Some(next) = unsafe { next.as_ref() } {
         kevy_engine::prefetch(next);
     }
@@ -158,7 +158,7 @@ mod tests {
     use std::hint::black_box;
 
     #[test]
-    fn the_classes_are_mimallocs() {
+    fn the_size_classes_match_those_of_mimalloc() {
         for bytes in 1..=LARGEST_BYTES {
             // SAFETY: it only computes.
             let expected = unsafe { libmimalloc_sys::mi_good_size(bytes) };

@@ -34,7 +34,7 @@ pub(super) struct State {
 }
 
 impl Board {
-    /// So many shards are about to start. Earlier ones have ended.
+    /// Clears the reports, before `shards` new shards start.
     pub(crate) fn reset(&self, shards: u16) {
         *self.lock() = Reports {
             shards: vec![ShardReports::default(); shards.into()],
@@ -120,7 +120,7 @@ mod tests {
         not_primary: None,
     };
 
-    /// Whether it is alive, ready and primary after so many seconds.
+    /// Whether the server is alive, ready and primary after the given number of seconds.
     fn probes(board: &Board, seconds: u64) -> [bool; 3] {
         let reported = board
             .lock()

@@ -17,7 +17,7 @@ const BUCKETS_MICROS: [u64; 16] = [
 
 type Labels = Vec<(&'static str, String)>;
 
-/// By name; of each, one metric for each set of labels.
+/// The metric families by name, each with one value for each set of labels.
 #[derive(Default)]
 struct Families(BTreeMap<&'static str, (&'static str, BTreeMap<Labels, Value>)>);
 

@@ -9,7 +9,7 @@ pub(super) struct Field(
     pub(super) &'static str,
 );
 
-/// Without labels. A field that a server does not have gives no metric.
+/// The metrics without labels. A field that a server does not have gives no metric.
 #[rustfmt::skip]
 pub(super) const PROCESS: &[Field] = &[
     Field("uptime_in_seconds", "uptime_seconds", 1.0, "Time since the shards started."),
@@ -55,7 +55,7 @@ pub(super) const PROCESS: &[Field] = &[
     Field("scope_move_bytes", "scope_move_copied_bytes", 1.0, "During a MOVE-SCOPE from this member: bytes copied."),
 ];
 
-/// Those of a server with a log.
+/// The metrics of a server with a log.
 #[rustfmt::skip]
 pub(super) const LOG: &[Field] = &[
     Field("aof_last_write_status", "log_write_ok", 1.0, "Whether the log can be written."),
@@ -71,7 +71,7 @@ pub(super) const LOG: &[Field] = &[
     Field("sync_copies_set_aside", "sync_copies_set_aside_total", 1.0, "Syncs that moved data which the primary lacks to a kevy.replaced directory."),
 ];
 
-/// Of `shard<n>`.
+/// The metrics from the field `shard<n>`.
 #[rustfmt::skip]
 pub(super) const SHARD: &[Field] = &[
     Field("busy_usec", "shard_busy_seconds_total", 1e6, "Time that the shard has worked, without polling and sleeping."),
@@ -86,14 +86,14 @@ pub(super) const SHARD: &[Field] = &[
     Field("sync_lag_ms", "shard_sync_lag_seconds", 1e3, "Age of the oldest write that is not durable."),
 ];
 
-/// Of `db<n>`.
+/// The metrics from the field `db<n>`.
 #[rustfmt::skip]
 pub(super) const DATABASE: &[Field] = &[
     Field("keys", "database_keys", 1.0, "Keys in the database."),
     Field("expires", "database_expiring_keys", 1.0, "Keys in the database that have a deadline."),
 ];
 
-/// Of `cmdstat_<name>`.
+/// The metrics from the field `cmdstat_<name>`.
 #[rustfmt::skip]
 pub(super) const COMMAND: &[Field] = &[
     Field("calls", "command_calls_total", 1.0, "Calls of the command."),
@@ -101,13 +101,13 @@ pub(super) const COMMAND: &[Field] = &[
     Field("failed_calls", "command_failed_total", 1.0, "Calls that ended with an error."),
 ];
 
-/// Of `errorstat_<code>`.
+/// The metrics from the field `errorstat_<code>`.
 #[rustfmt::skip]
 pub(super) const ERROR: &[Field] = &[
     Field("count", "errors_total", 1.0, "Error replies, by their first word."),
 ];
 
-/// Of `slave<n>`.
+/// The metrics from the field `slave<n>`.
 #[rustfmt::skip]
 pub(super) const REPLICA: &[Field] = &[
     Field("state", "replica_online", 1.0, "Whether the replica has finished its full sync."),
@@ -115,7 +115,7 @@ pub(super) const REPLICA: &[Field] = &[
     Field("lag", "replica_last_ack_seconds", 1.0, "Time since the replica's last acknowledgement."),
 ];
 
-/// Of `member<n>`.
+/// The metrics from the field `member<n>`.
 #[rustfmt::skip]
 pub(super) const MEMBER: &[Field] = &[
     Field("up", "member_up", 1.0, "Whether this server hears the member."),

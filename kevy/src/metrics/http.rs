@@ -45,7 +45,7 @@ struct Connection {
     stream: TcpStream,
     accepted: Instant,
     request: Vec<u8>,
-    /// With the number of its bytes that are sent.
+    /// The response, and how many of its bytes were sent.
     response: Option<(Vec<u8>, usize)>,
 }
 

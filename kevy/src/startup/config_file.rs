@@ -17,7 +17,7 @@ pub(crate) fn rewrite(path: &str, edit: &dyn Fn(&str) -> Result<String, String>)
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     let written = replace(&path, &temporary, &text);
     if written.is_err() {
-        // Whether it is there or not, the fault is told already.
+        // A failed cleanup is ignored, because the original error is the one to report.
         let _ = fs::remove_file(&temporary);
     }
     written

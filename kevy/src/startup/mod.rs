@@ -27,17 +27,17 @@ pub(crate) enum StartError {
     Listen {
         /// Address and port.
         address: String,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
         /// What to do.
         advice: &'static str,
     },
-    /// The same for the Unix socket.
+    /// The Unix socket cannot be bound.
     #[error("cannot listen on the Unix socket {}: {error}", path.display())]
     UnixSocket {
         /// Its path.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
     /// Another process answers on the Unix socket.
@@ -46,9 +46,9 @@ pub(crate) enum StartError {
     /// In cluster mode, shards whose port would be above 65535.
     #[error("cluster ports {first} to {last} do not all exist: lower port_base or threads")]
     ClusterPorts {
-        /// The first shard's.
+        /// The port of the first shard.
         first: u32,
-        /// The last shard's.
+        /// The port of the last shard.
         last: u32,
     },
     /// Shards whose replication port would be above 65535.
@@ -56,9 +56,9 @@ pub(crate) enum StartError {
         "replication ports {first} to {last} do not all exist: lower [replication] listen_port_base or threads"
     )]
     ReplicationPorts {
-        /// The first shard's.
+        /// The port of the first shard.
         first: u32,
-        /// The last shard's.
+        /// The port of the last shard.
         last: u32,
     },
     /// Another kevy has the data directory.
@@ -66,7 +66,7 @@ pub(crate) enum StartError {
     DirectoryLocked {
         /// The directory.
         path: PathBuf,
-        /// Who has it.
+        /// The id of the process that holds the lock.
         pid: String,
     },
     /// The data directory cannot be made or written.
@@ -74,7 +74,7 @@ pub(crate) enum StartError {
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
     /// What is in the data directory cannot be used.
@@ -90,13 +90,13 @@ pub(crate) enum StartError {
     System {
         /// What was being done.
         doing: &'static str,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
     /// glommio could not start or lost an executor.
     #[error("shard {shard}: {error}")]
     Executor {
-        /// Which one.
+        /// The shard of the executor.
         shard: u16,
         /// What glommio says.
         error: String,

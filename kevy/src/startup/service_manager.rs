@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_socket_hear_it() {
+    fn notifications_reach_both_path_and_abstract_sockets() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let listener = UnixDatagram::bind(&path).unwrap();

@@ -39,7 +39,7 @@ pub(crate) fn end_default_action() {
 /// Handles a server's signals from now on. Ignores SIGHUP, as Redis does, and SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` only fails.
 ///
 /// # Errors
-/// As the system says.
+/// If the operating system refuses to set up the handlers.
 pub(crate) fn start() -> io::Result<()> {
     for signal in [SIGHUP, SIGXFSZ] {
         signal_hook::flag::register(signal, Arc::new(AtomicBool::new(false)))?;

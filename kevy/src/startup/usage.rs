@@ -25,7 +25,7 @@ fn resident_bytes() -> u64 {
     field(&read("/proc/self/statm"), 1) * rustix::param::page_size() as u64
 }
 
-/// The part of it that no file backs: the heap and the stacks, without the code.
+/// The part of the resident memory that no file backs: the heap and the stacks, without the code.
 pub(crate) fn anonymous_bytes() -> u64 {
     size(&read("/proc/self/status"), "RssAnon:")
 }

@@ -18,7 +18,7 @@ const FINISH_EDIT: &str =
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
-    /// The one that most members have.
+    /// The group id that most members have.
     pub(super) group_id: Option<String>,
     pub(super) servers: Vec<Server>,
     pub(super) scopes: Vec<Scope>,
@@ -39,7 +39,7 @@ pub(super) struct Server {
     pub(super) unreplicated_files: Option<String>,
     /// Where the last full sync has left data that the primary lacked.
     pub(super) copy_set_aside: Option<String>,
-    /// How many the scrub has found since the start.
+    /// How many damaged files the scrub has found since the start.
     pub(super) damaged_files: Option<u64>,
     /// In Unix seconds.
     pub(super) history_oldest_time: Option<u64>,
@@ -270,7 +270,8 @@ impl Report {
                         infos(answers)
                             .any(|(name, of)| name == *other && (!is_starting(of) || is_down(name)))
                     };
-                    // It falls silent in order to be replaced.
+                    // A member with a failing disk falls silent on purpose, in order to be
+                    // replaced.
                     let is_sick = |other: &&str| {
                         infos(answers).any(|(name, of)| {
                             name == *other && of.text("aof_last_write_status") == Some("err")

@@ -33,7 +33,7 @@ struct Server {
 pub(super) struct Sample {
     pub(super) name: Option<String>,
     pub(super) address: String,
-    /// Or why it has not answered.
+    /// The server's `INFO`, or why it has not answered.
     pub(super) info: Result<Info, String>,
     /// The answer before, from the same process, and how long before it came.
     pub(super) before: Option<(Duration, Info)>,

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub(super) struct Scope {
     pub(super) prefix: String,
     pub(super) owner: String,
-    /// The one that `scopes` names.
+    /// The writer that `scopes` names.
     pub(super) writer: String,
     pub(super) standbys: Vec<String>,
     pub(super) state: String,

@@ -121,7 +121,7 @@ fn trouble(info: &Info) -> Option<String> {
         .or_else(|| (!down.is_empty()).then(|| format!("{} down", down.join(","))))
 }
 
-/// With whether the server is well.
+/// The cells of a server's row, and whether the server is healthy.
 fn server_cells(sample: &Sample) -> (Vec<String>, bool) {
     let name = sample.name.clone().unwrap_or_else(|| UNKNOWN.into());
     let mut cells = vec![name, sample.address.clone()];

@@ -45,7 +45,7 @@ struct View {
     scrolled: usize,
 }
 
-/// Until the user or a signal ends it.
+/// Shows the screen until the user quits or a signal arrives.
 pub(super) fn show(mut group: Group, interval: Duration) -> io::Result<()> {
     let is_signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGTERM] {

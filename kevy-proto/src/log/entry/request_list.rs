@@ -9,7 +9,8 @@ use unsigned_varint::encode;
 
 /// The room before the first request: for the header of a frame, the kind of an entry and the longest count.
 const ROOM_BYTES: usize = FRAME_HEADER_BYTES + 1 + 10;
-/// Behind a long word there is room for so many bytes, so that the options of a `SET` do not move its value.
+/// Behind a long word there is room for this many bytes, so that the options of a `SET` do not move
+/// its value.
 const TAIL_BYTES: usize = 128;
 const LONG_WORD_BYTES: usize = 4096;
 
@@ -121,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn it_encodes_as_the_log_does_for_any_number_of_words_and_requests() {
+    fn a_request_list_encodes_like_the_log_for_any_number_of_words_and_requests() {
         for (words, count) in [(1, 1), (127, 2), (128, 127), (3, 128), (16_384, 2), (3, 0)] {
             let word = vec![b'w'; words % 200];
             let request = RequestBuffer::from_slices(vec![&word[..]; words]);

@@ -27,7 +27,7 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// How many there are.
+    /// The number of requests.
     pub fn len(&self) -> u64 {
         self.count
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// The interval is at least so many times as long as a sample takes.
+/// The interval is at least this many times as long as a sample takes.
 const INTERVAL_PER_SAMPLING: u32 = 50;
 
 /// The running thread. Dropping this ends it.

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 /// After so much work a shard checks whether its load calls for the controller.
 const CALL_AFTER: Duration = Duration::from_millis(5);
-/// For so long a shard counts as loaded after a check has found it so.
+/// For this long a shard counts as loaded after a check has found it so.
 const LOADED_FOR: Duration = Duration::from_millis(200);
-/// A transfer's share is published in such parts.
+/// A transfer's share is published as a fraction with this denominator.
 const SHARE_PARTS: f64 = 1024.0;
 
 /// What the shards and the controller tell each other.

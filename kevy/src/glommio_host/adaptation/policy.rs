@@ -15,7 +15,7 @@ const RELAXED: f64 = 0.75;
 pub(super) const WATCHED: f64 = 0.5;
 /// How much work one shard takes when shards are given up. The same requests cost less there than they did on two.
 const FIRST_SHARD_LOAD: f64 = 0.8;
-/// The same for each further shard.
+/// How much work each further shard takes when shards are deactivated.
 const FURTHER_SHARD_LOAD: f64 = 0.65;
 /// A further shard needs this part of a core that no other program uses.
 const SPARE_TO_SPREAD: f64 = 0.35;
@@ -49,13 +49,13 @@ const OTHER_LOAD: f64 = 1.5;
 /// Why the present number of shards is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The work fits on them.
+    /// The work fits on the active shards.
     LightLoad,
-    /// Fewer were saturated.
+    /// Fewer shards were saturated.
     HeavyLoad,
     /// Other programs want the remaining cores.
     CoresBusy,
-    /// More were slower.
+    /// More shards were slower.
     NoGain,
 }
 
@@ -108,7 +108,7 @@ struct Backoff {
     rate: Option<f64>,
 }
 
-/// The last change of the number.
+/// The last change of the number of active shards.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     at: Duration,
@@ -122,7 +122,7 @@ struct Change {
 pub(super) struct Policy {
     /// No more shards than this become active.
     limit: usize,
-    /// Only the first so many shards may have connections.
+    /// The number of shards, counted from shard 0, that may have connections.
     accepting: usize,
     active: usize,
     reason: Reason,
@@ -296,7 +296,8 @@ impl Policy {
             self.undone_rate = Some(window.commands_per_second);
         }
         self.change_to(from, Reason::NoGain, now, None);
-        // Going back to more shards would be no mistake of gathering.
+        // This undo is not recorded as a change, so a later increase does not count it as a
+        // mistake.
         self.change = None;
         true
     }
@@ -367,7 +368,8 @@ impl Policy {
     }
 }
 
-/// How many shards so many cores are enough for, if the last needs only the part `spare` of one.
+/// How many shards `cores` cores can run, if the last shard needs only the fraction `spare` of a
+/// core.
 fn shards_on(cores: f64, spare: f64) -> usize {
     ((cores + 1.0 - spare) as usize).max(1)
 }

@@ -63,7 +63,8 @@ impl Network {
                     }
                     self.admit(accepted, door, is_surplus, events);
                     if is_surplus {
-                        // The shard rejects and closes it in this turn, before the next one is accepted.
+                        // The shard rejects and closes this connection in this turn, before the
+                        // next one is accepted.
                         break;
                     }
                 }

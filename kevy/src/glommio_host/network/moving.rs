@@ -7,12 +7,12 @@ use kevy_proto::ids::ShardId;
 use mio::unix::SourceFd;
 use rustix::fd::AsRawFd;
 
-/// A system call costs about as much as the requests in so many bytes.
+/// A system call costs about as much as the requests in this many bytes.
 const CALL_BYTES: usize = 512;
 /// A connection moves if it exceeds what is left of a transfer by at most this factor. At 2 the move would only mirror the imbalance.
 const OVERSHOOT: f64 = 1.5;
 
-/// Once in so many periods a shard repeats what follows from being active or not.
+/// Once in this many periods a shard repeats what follows from being active or not.
 const PERIODS_PER_RETRY: u32 = 8;
 
 /// A connection on its way to a shard.

@@ -132,7 +132,7 @@ fn a_shard_follows_another_by_address_and_by_name() {
 }
 
 #[test]
-fn what_cannot_be_reached_is_reported_once_and_leaves_its_slot() {
+fn an_unreachable_address_is_reported_once_and_frees_its_slot() {
     let (_kept, refuses) = refusing();
     let port = refuses.port();
     let addresses = [
@@ -178,7 +178,7 @@ fn what_cannot_be_reached_is_reported_once_and_leaves_its_slot() {
 }
 
 #[test]
-fn only_so_many_connections_are_made_at_once() {
+fn concurrent_connect_attempts_are_limited() {
     let (listener, address) = listener(Door::Replication);
     let (mut parts, _doorbells, _) = parts(vec![vec![listener]]);
     let shard = on_executor(parts.remove(0), move |mut host| async move {
