@@ -406,6 +406,8 @@ impl<E: Keyed> SegmentedTable<E> {
         if depth == 0 {
             return false;
         }
+        // A segment merges only with its buddy, the other half of the same split, and only if both
+        // have the same depth.
         let (first, span) = self.indices_of(hash, depth - 1);
         let keep = self.directory[first];
         let leave = self.directory[first + span / 2];

@@ -224,6 +224,8 @@ pub(crate) fn greatest_cut(logs: &[Dependencies<'_>]) -> Vec<u64> {
     for needs in &mut needed {
         needs.sort_unstable();
     }
+    // Shortening one log can remove entries that another needs, which then has to be shortened too.
+    // This repeats until no log changes.
     let mut cut: Vec<u64> = logs.iter().map(|log| log.end).collect();
     let mut shortened: BTreeSet<usize> = (0..logs.len()).collect();
     while let Some(log) = shortened.pop_first() {

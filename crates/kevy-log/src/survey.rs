@@ -388,6 +388,8 @@ impl Judgement {
             if !lacks || is_settled(id) || dropped.contains(id) {
                 continue;
             }
+            // Nothing depends on an isolated transaction, so it is dropped alone. For any other,
+            // everything from its epoch on is rolled back.
             if part.is_isolated {
                 torn.insert(*id);
             } else {

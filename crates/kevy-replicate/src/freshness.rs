@@ -17,6 +17,8 @@ impl Freshness {
             debug_assert!(mark <= last, "a stream only grows");
             self.at = self.at.max(Some(at));
         }
+        // Under load a replica is always a little behind. So the current end is marked, and the
+        // replica counts as current at this time once it reaches the mark.
         if acked >= last {
             self.at = Some(now);
         } else {

@@ -205,6 +205,7 @@ impl Entries {
         if id == self.last_id() {
             return Some(self.added());
         }
+        // The count is known only up to the first entry, and only if no later entry was deleted.
         let gapless = self.max_deleted_id() < self.first_id();
         let before_first = self.added() - self.len() as i64;
         match id.cmp(&self.first_id()) {

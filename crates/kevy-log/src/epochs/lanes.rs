@@ -138,6 +138,8 @@ impl<N: Default> Lanes<N> {
     /// Only one thread may collect at a time. Two calls that return true take all commits from before the first.
     pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
         assert_eq!(closed.used, 0, "the last epoch was cleared");
+        // If the last call found its epoch pinned, this call retries that epoch and opens no new
+        // one.
         if !self.is_closing.load(Relaxed) {
             self.open.fetch_add(1, SeqCst);
         }

@@ -51,6 +51,7 @@ pub async fn plan_repair(
     }
     let ends = greatest_cut(&logs);
     plan.later_snapshots = snapshots_beyond(&logs, &ends);
+    // A snapshot cannot be truncated. If one lies beyond the cut, no consistent prefix exists.
     let has_prefix = plan.later_snapshots.is_empty();
     for ((shard, log), end) in shards.iter().zip(&logs).zip(ends) {
         let mut cut = at_damage(shard.shard).cloned();

@@ -97,6 +97,7 @@ impl Durability {
         let Some(session) = clients.session_mut(slot) else {
             return true;
         };
+        // Even output without dependencies must not overtake earlier output that is held.
         let is_first = !self.gate.held.contains_key(&slot);
         if session.dependencies.is_empty() && is_first {
             session.replies.let_go();

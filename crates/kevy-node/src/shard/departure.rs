@@ -165,6 +165,7 @@ impl Shard {
         };
         departure.awaited -= 1;
         departure.is_replica_behind |= is_replica_behind;
+        // The first round only pauses writes, so its answers about replicas may be out of date.
         if departure.awaited > 0 || departure.rounds < 2 {
             return;
         }

@@ -61,6 +61,7 @@ impl Shard {
             .replication
             .as_deref()
             .is_some_and(Replication::uses_sync_files);
+        // Several components share a task. The result goes to the one with an operation under way.
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
         } else if task == DiskTask::Load && self.durability.end_file_read(&result) {
@@ -139,6 +140,7 @@ impl Shard {
         }
 
         self.stores.begin_collection();
+        // If another shard is writing the log, it collects these commits when its write ends.
         if !is_first && !self.durability.has_log_fault() && self.durability.leave_to_writer() {
             return;
         }

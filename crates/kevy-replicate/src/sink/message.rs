@@ -142,6 +142,7 @@ impl Sink {
             return self.lose(SinkReport::HistoryMismatch, now);
         };
         let history = terms.history.clone().unwrap_or_default();
+        // Equal offsets are not enough: the primary's history must also contain this position.
         let fits = terms.offset == position.offset
             && (history.is_unknown()
                 || judge(&history, position, u64::MAX) == Continuity::Continues)

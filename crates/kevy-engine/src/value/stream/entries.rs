@@ -231,6 +231,7 @@ impl Entries {
                 self.length -= live;
                 continue;
             }
+            // An approximate trim removes only whole blocks.
             if !trim.approximately {
                 self.trim_block(base, trim.keep);
             }

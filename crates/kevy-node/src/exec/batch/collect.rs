@@ -91,6 +91,7 @@ impl Shard {
                 });
             }
             end = window.get(count - 1).end;
+            // The batch ends at the first request that cannot join it, or at the end of the input.
             if count < window.len() || end == input.len() {
                 break;
             }
@@ -105,6 +106,8 @@ impl Shard {
             };
         }
         window.clear();
+        // A pipeline's writes to several stores must commit in one epoch. Otherwise a crash could
+        // keep a later write and lose an earlier one.
         let needs_pin = collector.writes
             && self.durability.has_log()
             && !self.env.is_mutant(Mutation::UngroupedPipeline)

@@ -175,6 +175,8 @@ impl Shard {
                 } else {
                     COMPUTE_ONLY_COST
                 } && (accepts || !self.env.is_simulated());
+            // This shard runs the part itself if waking the owner would gain nothing: the shards
+            // share cores, the owner is inactive, or the part is small and alone in its queue.
             let helps = self.exec.batches.shares_cores
                 || !(is_slow || self.env.is_active(store))
                 || (is_small && self.shared.queues.len(store) <= 1);
