@@ -93,7 +93,7 @@ impl Compactor {
         self.pass = Some((pass, now + took * (1 + STEP_PAUSE_FACTOR)));
     }
 
-    /// The pass has ended, and has moved the given number of of the shard's bytes.
+    /// The pass has ended, and has moved the given number of the shard's bytes.
     pub(super) fn note_end(&mut self, now: Instant, moved_bytes: u64, keyspace_bytes: u64) {
         let is_converging = self
             .last
