@@ -45,7 +45,7 @@ const MAX_DEPTH: u32 = 32;
 /// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
-/// Whoever reads all keys of a segment prefetches so many, so that their cache misses overlap.
+/// Whoever reads all keys of a segment prefetches this many, so that their cache misses overlap.
 const KEYS_AHEAD: usize = 16;
 
 /// Where an entry is; valid until the table's next insertion or removal.
@@ -406,6 +406,8 @@ impl<E: Keyed> SegmentedTable<E> {
         if depth == 0 {
             return false;
         }
+        // A segment merges only with its buddy, the other half of the same split, and only if both
+        // have the same depth.
         let (first, span) = self.indices_of(hash, depth - 1);
         let keep = self.directory[first];
         let leave = self.directory[first + span / 2];
@@ -612,7 +614,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stays() {
+    fn a_scan_returns_every_entry_that_is_present_throughout() {
         let mut table = Table::new(2);
         (0..20_000).for_each(|number| add(&mut table, number));
         let mut seen = BTreeSet::new();

@@ -11,7 +11,7 @@ const SMALL_BLOCK_BYTES: usize = 64 * 1024;
 const LARGE_BLOCK_BYTES: usize = 576 * 1024;
 /// The longest frame for which a small block is taken.
 const SMALL_FRAME_BYTES: usize = SMALL_BLOCK_BYTES / 4;
-/// The room that an entry finds without asking. A longer one lets the buffer grow.
+/// The space reserved before each entry. A longer entry grows the buffer.
 const USUAL_ENTRY_BYTES: usize = 1024;
 
 /// The next frame of a file.
@@ -35,7 +35,7 @@ impl FrameBuffer {
             .unwrap_or_default()
     }
 
-    /// Makes room for so many more bytes of entries.
+    /// Makes room for the given number of further bytes of entries.
     #[inline]
     pub(crate) fn reserve(&mut self, bytes: usize) {
         let more = FRAME_HEADER_BYTES + bytes + USUAL_ENTRY_BYTES;

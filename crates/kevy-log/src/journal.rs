@@ -133,8 +133,8 @@ pub enum JournalNews {
 }
 
 impl Journal {
-    /// Goes on behind `position`, the end of the log; the first segment of this run is still to begin. `base_bytes` is the
-    /// size of the snapshot that was loaded.
+    /// Continues at `position`, the end of the log; the first segment of this run is still to
+    /// begin. `base_bytes` is the size of the snapshot that was loaded.
     pub fn new(
         config: JournalConfig,
         policy: SyncPolicy,
@@ -192,7 +192,7 @@ impl Journal {
         self.writer.reserve(bytes);
     }
 
-    /// Looks at an entry that is appended.
+    /// Records an appended entry in the survey of transactions.
     pub fn note(&mut self, entry: &Entry<'_>) {
         self.survey.note(entry);
     }
@@ -217,7 +217,7 @@ impl Journal {
         self.writer.held_bytes()
     }
 
-    /// What is wrong with the disk: while something is, writes are better refused.
+    /// The current disk error. Writes should be refused while there is one.
     pub fn fault(&self) -> Option<&DiskFault> {
         self.fault.as_ref()
     }

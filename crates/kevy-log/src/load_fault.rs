@@ -22,7 +22,7 @@ pub enum LoadReason {
     Header(SegmentFault),
     /// It is another file than its name and the manifest say.
     Misplaced(String),
-    /// What was durable once is damaged.
+    /// Data that was durable is damaged.
     Damaged(FrameFault),
     /// A frame holds what this version does not know.
     Entry(EntryFault),
@@ -30,9 +30,9 @@ pub enum LoadReason {
     Incomplete,
     /// A snapshot rebuilds another number of keys than it says.
     Keys {
-        /// How many it says.
+        /// The count that the file states.
         said: u64,
-        /// How many there are.
+        /// The count that was found.
         found: u64,
     },
 }

@@ -6,7 +6,7 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness {
     at: Option<Instant>,
-    /// Once it has this offset, it is as fresh as this time.
+    /// An offset, and the time at which it was the newest. Acknowledging it advances `at`.
     mark: Option<(u64, Instant)>,
 }
 
@@ -17,6 +17,8 @@ impl Freshness {
             debug_assert!(mark <= last, "a stream only grows");
             self.at = self.at.max(Some(at));
         }
+        // Under load a replica is always a little behind. So the current end is marked, and the
+        // replica counts as current at this time once it reaches the mark.
         if acked >= last {
             self.at = Some(now);
         } else {
@@ -24,7 +26,7 @@ impl Freshness {
         }
     }
 
-    /// None if it never had.
+    /// When the replica last had every entry; `None` if it never did.
     pub fn at(&self) -> Option<Instant> {
         self.at
     }

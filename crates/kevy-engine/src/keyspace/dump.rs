@@ -55,7 +55,7 @@ pub enum DumpProgress {
     InRecord,
     /// All records were handed out.
     Complete,
-    /// It was given up, because keys changed faster than their records were taken.
+    /// The dump was given up, because keys changed faster than their records were taken.
     Outrun,
 }
 
@@ -90,7 +90,7 @@ enum Table {
 #[derive(Debug, Default)]
 pub(super) struct Flushed {
     count: u64,
-    /// Those that only dumps still need.
+    /// The flushed databases that only dumps still need.
     kept: Vec<Database>,
 }
 

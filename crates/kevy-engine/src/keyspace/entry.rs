@@ -232,7 +232,7 @@ impl Entry {
         Ok(())
     }
 
-    /// When the key goes, if ever.
+    /// When the key expires, if ever.
     pub fn deadline(&self) -> Option<UnixMillis> {
         self.deadline_ms().map(UnixMillis)
     }
@@ -317,7 +317,7 @@ impl Entry {
         }
     }
 
-    /// When the first part of the value goes by itself, if one will: a hash's earliest field deadline.
+    /// When the first part of the value expires: a hash's earliest field deadline.
     #[inline]
     pub(super) fn part_deadline_ms(&self) -> Option<i64> {
         match self {
@@ -368,7 +368,8 @@ impl Entry {
         self
     }
 
-    /// Whether it is a string in one allocation with its key. Nothing needs such an entry once it is replaced.
+    /// Whether the entry is a string in one allocation with its key. Nothing needs such an entry
+    /// once it is replaced.
     #[inline]
     pub(super) fn is_short_string(&self) -> bool {
         matches!(self, Self::String(blob) if blob.as_long().is_none())

@@ -1,4 +1,4 @@
-//! Which keys go when memory is short: Redis's eight policies
+//! Which keys are evicted when memory is short: Redis's eight policies
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>).
 
 use super::{AccessTracking, Entry, Keyspace, Victims};
@@ -9,10 +9,11 @@ use kevy_proto::time::Now;
 
 /// Redis's default `maxmemory-samples`.
 pub(super) const DEFAULT_SAMPLES: u32 = 5;
-/// Eviction frees this part of a limit more than it must, and at most so many bytes, so that it works in batches.
+/// Eviction frees this part of a limit more than it must, and at most this many bytes, so that it
+/// works in batches.
 const HEADROOM: (u64, u64) = (1024, 64 * 1024);
 
-/// Which keys may go, and which of them goes first.
+/// Which keys may be evicted, and in which order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EvictionPolicy {
     /// None: writes that need memory are refused.
@@ -30,7 +31,7 @@ pub enum EvictionPolicy {
     VolatileLfu,
     /// Of the keys with an expiry, any.
     VolatileRandom,
-    /// Of the keys with an expiry, the one that goes next anyway.
+    /// Of the keys with an expiry, the one that expires next.
     VolatileTtl,
 }
 
@@ -48,7 +49,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Whether only keys with an expiry may go.
+    /// Whether only keys with an expiry may be evicted.
     pub fn wants_expiry(self) -> bool {
         match self {
             Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl => {
@@ -58,7 +59,7 @@ impl EvictionPolicy {
         }
     }
 
-    /// Whether it reads the access clocks.
+    /// Whether the policy reads the access clocks.
     #[inline]
     pub(super) fn ranks_by_use(self) -> bool {
         matches!(
@@ -67,20 +68,22 @@ impl EvictionPolicy {
         )
     }
 
-    /// How far below a limit of so many bytes eviction goes, once it has to.
+    /// How far below a limit of the given number of bytes eviction goes, once it has to.
     pub fn headroom_bytes(limit_bytes: u64) -> u64 {
         (limit_bytes / HEADROOM.0).min(HEADROOM.1)
     }
 }
 
 impl Keyspace {
-    /// Removes the key that `policy` would miss least, with its `DEL` effect. Says whether there was one to remove.
+    /// Removes the key that `policy` ranks lowest, with its `DEL` effect. Says whether there was
+    /// one to remove.
     pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
         let victims = self.choose_victims(policy, now);
         victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
     }
 
-    /// Removes victims, each with its `DEL` effect, until they have freed so many bytes. Returns how many.
+    /// Removes victims, each with its `DEL` effect, until they have freed the given number of
+    /// bytes. Returns how many.
     pub fn evict_victims(&mut self, victims: &Victims, bytes: u64, effects: &mut Effects) -> usize {
         let keys = self.len();
         if let Some(tiny) = &mut self.tracker.tiny {
@@ -469,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_can_go_unless_none_may() {
+    fn all_keys_can_be_evicted_except_under_noeviction() {
         assert_eq!(
             evict(
                 &mut filled(EvictionPolicy::AllKeysRandom),

@@ -16,9 +16,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
-/// A step that is asked for so many entries writes one piece of large values.
+/// A step that is asked for this many entries writes one piece of large values.
 const ENTRIES_PER_PIECE: usize = 64;
-/// In a table of so many keys, a step that is asked for a part of a segment takes all of it, or about so many bytes.
+/// In a table of this many keys, a step that is asked for a part of a segment takes all of it, or
+/// about this many bytes.
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
 const SEGMENT_STEP_BYTES: usize = 64 * 1024;
@@ -29,7 +30,7 @@ pub(super) struct Snapshot {
     frontier: Frontier,
     /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
-    /// The same for those that were removed.
+    /// Unfinished large values that were removed from the table.
     removed: Vec<(Entry, Rest)>,
     /// Effects that were not taken yet.
     effects: Effects,
@@ -73,7 +74,7 @@ enum Rest {
 pub enum SnapshotProgress {
     /// There is more to come.
     Running,
-    /// Everything was handed out; so many entries.
+    /// All entries were handed out. This is their number.
     Complete(u64),
     /// There is no snapshot: it was never begun, or given up because all keys were removed.
     Gone,
@@ -194,7 +195,7 @@ impl Keyspace {
         bytes.saturating_sub(entry.memory_bytes().max(snapshot.large_value_bytes))
     }
 
-    /// To be called before an entry is changed.
+    /// Lets snapshots and dumps save an entry. Must be called before the entry is changed.
     #[inline]
     pub(super) fn preserve(&mut self, hash: u64, place: Place) {
         self.attribute_to_entry(place);
@@ -209,7 +210,7 @@ impl Keyspace {
         }
     }
 
-    /// To be called before an entry is added.
+    /// Makes snapshots and dumps skip a new key. Must be called before it is added.
     #[inline]
     pub(super) fn leave_out(&mut self, hash: u64, key: &[u8]) {
         if !self.dumps.is_empty() {

@@ -1,4 +1,4 @@
-//! What the keys under each prefix of the [`ForeignKeys`] come to.
+//! Counts keys and bytes for each prefix of the [`ForeignKeys`].
 //!
 //! Every change of an entry is announced. So whatever the totals gain until the next announcement belongs to that key's prefix.
 
@@ -8,13 +8,13 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// What some keys come to.
+/// The count and size of a set of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
     /// Their number.
     pub keys: usize,
-    /// Those with a deadline.
+    /// The number of keys with a deadline.
     pub expiring: usize,
     /// As [`Keyspace::used_bytes`].
     pub bytes: usize,
@@ -22,11 +22,11 @@ pub struct Usage {
 
 #[derive(Debug)]
 pub(super) struct Shares {
-    /// As the prefixes, and then for the keys that match none.
+    /// One for each prefix, and a last one for the keys that match none.
     by_prefix: Vec<Usage>,
     /// The sum over the foreign ones.
     foreign: Usage,
-    /// So many bytes of the others do not count either.
+    /// Bytes of own keys that are also left out of `own_usage`.
     exempt_bytes: usize,
     /// The prefix of the key that was announced last, and the totals at that moment.
     changing: usize,
@@ -95,7 +95,7 @@ impl Keyspace {
             .map_or(0, |shares| shares.by_prefix[at].bytes)
     }
 
-    /// Leaves so many bytes out of [`Keyspace::own_usage`], if there are prefixes.
+    /// Leaves the given number of bytes out of [`Keyspace::own_usage`], if there are prefixes.
     #[doc(hidden)]
     pub fn set_exempt_bytes(&mut self, bytes: usize) {
         if let Some(shares) = &mut self.shares {

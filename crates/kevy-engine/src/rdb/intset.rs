@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_built_is_read() {
+    fn a_built_intset_reads_back() {
         for (numbers, width) in [
             (&[][..], 2),
             (&[-32_768, 5, 32_767], 2),
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn a_damaged_intset_is_refused() {
         let good = build(&[1, 2, 300]);
         for cut in 0..good.len() {
             assert!(open(&good[..cut]).is_none(), "cut at {cut}");

@@ -36,7 +36,7 @@ pub struct Lanes<N = ()> {
 
 #[derive(Debug, Default)]
 struct Lane<N> {
-    /// By the parity of the epoch.
+    /// The records and notes of the two live epochs, indexed by parity.
     epochs: [(Records, N); 2],
     /// Its bit in `listed` is set.
     is_listed: bool,
@@ -52,7 +52,7 @@ pub struct Closed {
 }
 
 impl<N: Default> Lanes<N> {
-    /// Empty lanes for so many stores.
+    /// Empty lanes for the given number of stores.
     pub fn new(stores: usize) -> Self {
         let word = |_| CachePadded::new(AtomicU64::new(0));
         let lane = |_| CachePadded::new(Mutex::new(Lane::default()));
@@ -138,6 +138,8 @@ impl<N: Default> Lanes<N> {
     /// Only one thread may collect at a time. Two calls that return true take all commits from before the first.
     pub fn collect(&self, closed: &mut Closed, mut take: impl FnMut(&mut N, usize)) -> bool {
         assert_eq!(closed.used, 0, "the last epoch was cleared");
+        // If the last call found its epoch pinned, this call retries that epoch and opens no new
+        // one.
         if !self.is_closing.load(Relaxed) {
             self.open.fetch_add(1, SeqCst);
         }

@@ -24,8 +24,8 @@ impl Journal {
             && self.is_open
     }
 
-    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place; `replicated` is what that
-    /// state is as replication counts it.
+    /// Begins a snapshot of the state behind all that was appended, or of one that takes its place;
+    /// `replicated` is that state's replication position.
     pub fn begin_snapshot(&mut self, replicated: Option<&Position>) {
         debug_assert!(self.may_begin_snapshot());
         (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
@@ -73,14 +73,14 @@ impl Journal {
             .is_some_and(SnapshotWriter::wants_entries)
     }
 
-    /// Adds what rebuilds entries to the snapshot.
+    /// Adds the effects that rebuild keys to the snapshot.
     pub fn push_entries<'a>(&mut self, effects: impl Iterator<Item = Args<'a>>) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.push(effects);
         }
     }
 
-    /// The same for effects that are encoded already.
+    /// Appends effects that are already encoded to the snapshot.
     #[doc(hidden)]
     pub fn push_encoded_entries(&mut self, effects: &Requests<'_>) {
         if let Some(snapshot) = &mut self.snapshot {
@@ -88,7 +88,7 @@ impl Journal {
         }
     }
 
-    /// The snapshot has all its entries: so many keys.
+    /// Completes the snapshot, which holds `keys` keys.
     pub fn complete_snapshot(&mut self, keys: u64) {
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.complete(keys);

@@ -20,11 +20,11 @@ use std::sync::Arc;
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Session {
-    /// The connection's number for ever.
+    /// The connection's id, which never changes.
     pub id: ConnectionId,
-    /// Its place now.
+    /// The connection's index in its current shard.
     pub slot: Slot,
-    /// Where it came from.
+    /// Where the connection came from.
     pub peer: Peer,
     /// What the client said about itself.
     pub client: Client,
@@ -34,7 +34,7 @@ pub struct Session {
     pub(crate) selection: Selection,
     /// The request whose reply it waits for, to be measured.
     pub(crate) waits: Option<Box<WaitingRequest>>,
-    /// What it listens to.
+    /// The session's subscriptions.
     pub(crate) subscribed: Subscribed,
     /// What its newest output has to wait for.
     pub(crate) dependencies: Dependencies,
@@ -43,7 +43,7 @@ pub struct Session {
     pub(crate) forwarded: Forwarded,
     /// Every shard has read its connections since this session's input came.
     pub(crate) has_passed_barrier: bool,
-    /// It came through `[cluster] sentinel_port`.
+    /// The session came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
     /// Cleared while its input has to run request by request.
     pub(crate) may_batch: bool,
@@ -63,17 +63,17 @@ pub struct Session {
     pub(crate) is_output_closed: bool,
     /// A reply outgrew `client_output_buffer_limit` while it was produced.
     pub(crate) has_overflowed: bool,
-    /// Between requests it is idle; in the middle of one it knows how far it came.
+    /// The request parser, which remembers its progress in an incomplete request.
     pub(crate) decoder: Decoder,
     /// Received, not yet executed.
     pub(crate) input: BytesMut,
-    /// Between `MULTI` and `EXEC`: what waits for it.
+    /// The commands queued since `MULTI`.
     pub(crate) queue: Option<Box<Queue>>,
-    /// What it wants to hear of for its cache, if it tracks.
+    /// The session's `CLIENT TRACKING` state, if tracking is on.
     pub(crate) tracking: Option<Box<Tracking>>,
     /// Its last `EXEC` may have mailed it messages, which precede later replies although it has unsubscribed.
     pub(crate) has_own_mail: bool,
-    /// Whether it sees every command (`MONITOR`).
+    /// Whether the session sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
     pub(crate) sync: SyncWish,
     /// The keys it watches, whoever owns them.
@@ -81,17 +81,17 @@ pub struct Session {
     pub(crate) watched_bytes: usize,
     /// With how many bytes it counts towards `maxmemory-clients`, and whether as one that may be evicted.
     pub(super) counted: (usize, bool),
-    /// What it waits for, if its last request blocks it.
+    /// What the session waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
     /// Counts it among the blocked while it waits for replicas or for the log.
     pub(crate) awaits_replicas: Option<Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
-    /// Whether it stands in the shard's list of sessions with output.
+    /// Whether the session stands in the shard's list of sessions with output.
     pub(crate) in_output_list: bool,
     /// Since when its replies are above the soft limit of `client_output_buffer_limit`.
     pub(crate) above_soft_limit_since: Option<Instant>,
-    /// What the transport still has to say about a partial send.
+    /// A send was partial, so the session waits for its socket to become writable.
     pub(crate) awaits_writable: bool,
 }
 
@@ -114,9 +114,9 @@ pub struct Client {
     pub no_touch: bool,
     /// `READONLY` on a shard port.
     pub readonly: bool,
-    /// When it connected.
+    /// When the session connected.
     pub since: Now,
-    /// When it last sent a request.
+    /// When the session last sent a request.
     pub last_request: Instant,
     /// Requests executed.
     pub requests: u64,
@@ -126,11 +126,11 @@ pub struct Client {
     pub asks: Option<AskingRequest>,
 }
 
-/// What `SELECT` has left.
+/// The database that a session has selected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Selection {
     pub(crate) database: u32,
-    /// The last one was refused. A client that has ignored this takes `database` for another.
+    /// The last `SELECT` was refused. A client that ignored the error assumes the wrong database.
     pub(crate) is_refused: bool,
 }
 
@@ -138,27 +138,28 @@ pub(crate) struct Selection {
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SyncWish {
-    /// It finds the end of a file by a mark.
+    /// The client accepts a file that ends with an EOF mark.
     pub(crate) knows_mark: bool,
-    /// It wants no stream of changes behind the file.
+    /// The client wants no stream of changes behind the file.
     pub(crate) is_for_backup: bool,
     pub(crate) omits_keys: bool,
     pub(crate) is_for_valkey: bool,
-    /// It takes the file of a member that lacks scopes, if the file says which.
+    /// The client accepts the file of a member that lacks scopes, if the file says which.
     pub(crate) selects_scopes: bool,
-    /// It takes the file of a server that may lack its primary's latest writes.
+    /// The client accepts the file of a server that may lack its primary's latest writes.
     pub(crate) allows_stale: bool,
     pub(crate) is_sending: bool,
-    /// It has sent `PSYNC`, and gets the stream of changes.
+    /// The session has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,
-    /// It is a replica of kevy, and its connection goes to this shard when the session ends.
+    /// The session is a replica of kevy, and its connection goes to this shard when the session
+    /// ends.
     pub(crate) stream: Option<ShardId>,
     /// Where its own clients connect. Without a host: the address of this connection.
     pub(crate) port: u16,
     pub(crate) host: Option<Box<str>>,
     /// Whether fields of its hashes can have deadlines, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
-    /// What asking it has found out, if it has not said so.
+    /// The replica's probed version, if its handshake did not tell.
     pub(crate) version: Option<RedisVersion>,
 }
 
@@ -188,13 +189,14 @@ pub(crate) struct WaitingRequest {
 pub enum ReplyMode {
     /// Replies are sent.
     On,
-    /// None are.
+    /// No replies are sent.
     Off,
-    /// The next request's is not (set by `CLIENT REPLY SKIP`, which has no reply itself).
+    /// The next request's reply is not sent (set by `CLIENT REPLY SKIP`, which has no reply
+    /// itself).
     SkipNext,
 }
 
-/// Whether a session goes on.
+/// Whether a session executes requests, or what it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// Executes requests as they come.
@@ -217,7 +219,8 @@ impl Session {
         scopes
     }
 
-    /// Puts requests that it has waited for in vain before its input. False if it has ended meanwhile.
+    /// Returns requests that a batch did not run to the front of the input. False if the session
+    /// has ended meanwhile.
     pub(crate) fn put_back(&mut self, requests: &[u8]) -> bool {
         let waits = self.state == State::Blocked;
         if waits {
@@ -339,12 +342,13 @@ impl Session {
             && self.replies.output().is_empty()
     }
 
-    /// Whether it may do little else than subscribe: in RESP2 messages and replies would be mixed up.
+    /// Whether the session may do little else than subscribe: in RESP2 messages and replies would
+    /// be mixed up.
     pub(crate) fn is_restricted(&self) -> bool {
         self.client.version == RespVersion::V2 && self.subscribed.any()
     }
 
-    /// Whether it waits for its requests in a batch, or for the answer to a question.
+    /// Whether the session waits for its requests in a batch, or for the answer to a question.
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.state == State::Blocked && self.blocked.is_none()
     }
@@ -360,7 +364,7 @@ impl Session {
         self.blocked.is_some()
     }
 
-    /// Whether it waits for the end of a `CLIENT PAUSE`.
+    /// Whether the session waits for the end of a `CLIENT PAUSE`.
     pub(crate) fn is_paused(&self) -> bool {
         self.state == State::Paused
     }
@@ -396,7 +400,8 @@ impl Client {
     }
 }
 
-/// The size of a request that asks for lines: its own line counts it, as Redis's does.
+/// The size of a running `CLIENT LIST` or `CLIENT INFO` request. The client's own line counts it,
+/// as in Redis.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AskingRequest {
     pub(crate) request_bytes: usize,

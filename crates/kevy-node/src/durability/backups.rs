@@ -28,7 +28,7 @@ pub(super) struct Backup {
     held: Option<Held>,
     /// How much output the session had when it was last seen to read, and when that was.
     last_read: (usize, Instant),
-    /// Counts it among those of the process.
+    /// Counts this backup towards the limit of the process.
     _seat: Arc<()>,
 }
 
@@ -75,7 +75,8 @@ impl Durability {
         !self.backups.is_empty()
     }
 
-    /// Goes on with all backups. Once a turn, without a latch. Returns the sessions that must be closed.
+    /// Continues all backups. Called once per turn, without a latch. Returns the sessions that must
+    /// be closed.
     pub(crate) fn drive_backups(
         &mut self,
         env: &mut Env,

@@ -37,7 +37,7 @@ pub(crate) enum Speed {
 pub(crate) struct Stopwatch {
     /// The command at work, by its number in the command table.
     current: usize,
-    /// Whether it is to be measured alone.
+    /// Whether the command is to be measured alone.
     alone: bool,
     /// The last reading.
     mark: Instant,
@@ -75,7 +75,7 @@ impl Metrics {
         }
     }
 
-    /// The same for a further share of a command: only its time counts.
+    /// As `note_run`, for a further share of a command: only its time counts.
     #[inline]
     pub(crate) fn note_further_share(&mut self) {
         self.stopwatch

@@ -22,7 +22,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
-    /// On a replica outside of the table.
+    /// Set on a replica that is not in `[cluster] peers`.
     finder: Option<Finder>,
     /// Which finder the connections belong to: each numbers its own from 1.
     generation: u64,
@@ -40,7 +40,7 @@ pub(super) fn is_probe(number: u64) -> bool {
     number >> 59 == 1
 }
 
-/// Without a log nothing is written.
+/// Whether the members' addresses are stored on disk, which needs a log.
 fn stores_members(env: &Env) -> bool {
     env.config().journal.is_some() && !env.is_mutant(Mutation::ForgottenMembers)
 }
@@ -76,7 +76,8 @@ impl Discovery {
 }
 
 impl Replication {
-    /// On a member: keeps what outside replicas are told up to date. Once a turn, before anything is sent.
+    /// On a member: keeps what outside replicas are told up to date. Called once per turn, before
+    /// anything is sent.
     pub(crate) fn describe_members(
         &mut self,
         env: &Env,
@@ -95,7 +96,7 @@ impl Replication {
         self.source.set_members(members);
     }
 
-    /// Takes the members that shard 0 has named. It tells the lease whenever they change.
+    /// Passes the current voters to the source. A lease message follows each change of them.
     pub(crate) fn apply_voters(&mut self, env: &Env) {
         super::config::apply_voters(env, &mut self.source);
     }
@@ -180,7 +181,8 @@ impl Replication {
         }
     }
 
-    /// On an outside replica: looks for the primary while the upstream is none. A change of role goes first. Once a turn.
+    /// On an outside replica: looks for the primary while the upstream is none. A change of role
+    /// goes first. Called once per turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
         if env.id() == ShardId(0) {
             self.source.set_identity(env.identity());

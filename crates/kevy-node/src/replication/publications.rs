@@ -22,7 +22,7 @@ pub(super) struct Relaying {
 }
 
 impl Replication {
-    /// Delivers the publications that are due. Once a turn.
+    /// Delivers the publications that are due. Called once per turn.
     pub(crate) fn drive_publications(&mut self, cx: &mut Context<'_>) {
         let is_wanted = cx.env.has_scopes() || self.source.relays_publications();
         cx.clients.set_relaying(is_wanted);
@@ -62,7 +62,8 @@ impl Replication {
                 of == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })
         };
-        // While a mailbox is full they stay in the sink, which has a limit. A later turn goes on.
+        // While a mailbox is full the messages stay in the sink, which has a limit. A later turn
+        // goes on.
         while !cx.stores.backpressure().is_on()
             && let Some(publications) = following.sink.poll_publications(is_shown)
         {

@@ -46,7 +46,7 @@ impl Spool {
     /// Takes what the link has handed out.
     ///
     /// # Errors
-    /// Why the snapshot cannot be loaded into so many databases.
+    /// Why the snapshot cannot be loaded into the given number of databases.
     pub(super) fn receive(&mut self, work: &Work, databases: u32) -> Result<(), String> {
         match (work, &mut self.phase) {
             (Work::SnapshotBegin, _) => {
@@ -93,7 +93,7 @@ impl Spool {
         }
     }
 
-    /// The snapshot again, at most so many bytes at a time.
+    /// Hands out the spooled snapshot, in chunks of at most `most_bytes`.
     pub(super) fn poll_work(&mut self, most_bytes: usize) -> Option<Work> {
         if !self.has_work() {
             None

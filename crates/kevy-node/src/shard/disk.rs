@@ -61,6 +61,7 @@ impl Shard {
             .replication
             .as_deref()
             .is_some_and(Replication::uses_sync_files);
+        // Several components share a task. The result goes to the one with an operation under way.
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
         } else if task == DiskTask::Load && self.durability.end_file_read(&result) {
@@ -139,6 +140,7 @@ impl Shard {
         }
 
         self.stores.begin_collection();
+        // If another shard is writing the log, it collects these commits when its write ends.
         if !is_first && !self.durability.has_log_fault() && self.durability.leave_to_writer() {
             return;
         }
@@ -170,7 +172,7 @@ impl Shard {
         self.with_replication(|_, _| {});
     }
 
-    /// Looks how far replicas are: what waited for them goes on. Once a turn.
+    /// Looks how far replicas are: what waited for them goes on. Called once per turn.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
         let Some(is_primary) = self.replication.as_deref().map(|of| !of.is_replica()) else {
@@ -182,7 +184,7 @@ impl Shard {
                 || self.env.has_scopes());
         if is_wanted != self.durability.awaits_replicas() {
             if !is_primary {
-                // What has not got there is the next primary's to decide.
+                // The next primary decides the fate of writes that have not reached the replicas.
                 self.give_up_on_replicas();
             }
             self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));
@@ -208,7 +210,7 @@ impl Shard {
         });
     }
 
-    /// Goes on with backups, and with what shard 0 does with the data directory. Once a turn.
+    /// Continues backups, and with what shard 0 does with the data directory. Called once per turn.
     pub(super) fn drive_dumps(&mut self) {
         if self.durability.has_backups() {
             self.stores.release();

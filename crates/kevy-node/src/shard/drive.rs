@@ -27,7 +27,8 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
-/// After a read of so many bytes the shard asks for the spread again, since a turn of deep pipelines can take long.
+/// After a read of this many bytes the shard asks for the spread again, since a turn of deep
+/// pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
 /// How often a turn writes the log before it sends its replies: for itself, and for the shards that came meanwhile.
 const WRITES_PER_TURN: usize = 2;
@@ -122,7 +123,8 @@ struct Driver {
     release_at: Option<Instant>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
-    /// Connections that the host wants on another shard. Empty between uses; kept for its memory.
+    /// Connections that the host wants on another shard. Empty between uses; kept to reuse the
+    /// allocation.
     leaving: Vec<Slot>,
     has_work_left: bool,
     /// Operations on files that have not ended.
@@ -152,7 +154,8 @@ impl Driver {
     // `perfgate --instructions` counts what runs below this name.
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
-        // First of all: a slow script may begin, or be waited for, in any handler.
+        // Queue the events first, because a slow script may begin, or be waited for, in any
+        // handler.
         self.queue_events();
         shard.note_polled();
         let now = host.borrow().now();
@@ -289,7 +292,7 @@ impl Driver {
         self.write_log(shard, host, |event| matches!(event, Event::Disk { .. }));
     }
 
-    /// Returns whether there were any.
+    /// Starts the disk operations that are due. Returns whether there were any.
     fn start_operations<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) -> bool {
         let mut has_started = false;
         while let Some(operation) = shard.poll_disk() {

@@ -60,7 +60,7 @@ pub(crate) use watermark::{Dependencies, StreamProgress, UnstableKeys};
 pub(crate) struct Stores {
     own: ShardId,
     shared: Arc<SharedStores>,
-    /// By shard.
+    /// One entry for each shard.
     latches: Vec<Latch>,
     /// The stores that the unit at work uses, and those whose latches are to be released.
     held: Vec<ShardId>,
@@ -73,7 +73,7 @@ pub(crate) struct Stores {
     counts: [Cell<u64>; Sharing::FIELDS.len()],
     /// Effects of the command at work.
     effects: Effects,
-    /// The effects of the unit at work, for the followers of scopes.
+    /// What this shard and the others have published about refusals.
     admission: AdmissionView,
     claims: Claims,
     committing: Committing,

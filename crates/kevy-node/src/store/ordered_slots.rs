@@ -9,14 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 /// Slots that are equal modulo this share a counter.
 const COUNTERS: usize = 4096;
 
-/// Counts rise only under the permit, so its holder misses none.
+/// Counts ordered waiters by slot. Counts rise only under the permit, so its holder misses none.
 #[derive(Debug)]
 pub(crate) struct OrderedSlots {
     total: AtomicUsize,
     counters: Box<[AtomicU32]>,
     /// A key for which a pop waits has got another type. The pop must then look at all of its keys, which may fail it.
     has_wrong_type: AtomicBool,
-    /// By store: connections that were served without it, and may still be queued there. Its owner takes them in each cron.
+    /// For each store: connections that were served without it, and may still be queued there. Its
+    /// owner takes them in each cron.
     served: Box<[Mutex<Vec<ConnectionId>>]>,
 }
 
@@ -34,7 +35,7 @@ impl OrderedSlots {
         self.has_wrong_type.load(Relaxed)
     }
 
-    /// This holds until no ordered waiter is left.
+    /// Sets `has_wrong_type`, which stays set until no ordered waiter is left.
     pub(crate) fn note_wrong_type(&self) {
         self.has_wrong_type.store(true, Relaxed);
     }

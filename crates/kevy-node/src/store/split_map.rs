@@ -5,11 +5,12 @@ use foldhash::quality::FixedState;
 use hashbrown::HashMap;
 use std::hash::BuildHasher;
 
-/// Above so many entries for each segment, one segment is split.
+/// Above this many entries for each segment, one segment is split.
 const SEGMENT_ENTRIES: usize = 1024;
 /// How many segments one step merges or frees.
 const SEGMENTS_PER_STEP: usize = 4;
-/// It differs from the hash within a segment, whose entries would otherwise collide.
+/// The hash that selects a segment. It differs from the hash within a segment, whose entries would
+/// otherwise collide.
 const SEGMENT_HASH: FixedState = FixedState::with_seed(0x5e9);
 
 type Segment<V> = HashMap<Box<[u8]>, V, FixedState>;

@@ -39,7 +39,8 @@ pub(crate) struct BlockedRequest {
 pub(crate) enum Needs {
     /// The store of all its keys.
     Store,
-    /// It pops from one of several stores. Its other keys are empty as long as it waits, because whoever writes them has the permit too.
+    /// The waiter pops from one of several stores. Its other keys are empty as long as it waits,
+    /// because whoever writes them has the permit too.
     Permit,
     AllStores,
 }
@@ -58,7 +59,8 @@ pub(crate) struct Waiters {
     claimers: BTreeSet<ConnectionId>,
 }
 
-/// The waiters of one key by their places, for each kind of them. What is of no use to the first of a kind is to none.
+/// The waiters of one key, by kind and in arrival order. If the first of a kind cannot be served,
+/// none of that kind can.
 #[derive(Debug, Default)]
 struct Queue {
     /// Invariant: none is empty.

@@ -39,19 +39,19 @@ struct Progress<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub(super) link: Option<LinkId>,
-    /// What it said it has applied of this history, on this connection.
+    /// What the replica said it has applied of this history, on this connection.
     acked: u64,
     durable: u64,
-    /// When it last acknowledged anything.
+    /// When the replica last acknowledged anything.
     pub(super) heard_at: Option<Instant>,
     freshness: Freshness,
     pub(super) gone_at: Option<Instant>,
     port: Option<u16>,
-    /// It has said that it is no member of a cluster.
+    /// The replica has said that it is no member of a cluster.
     pub(super) is_outside: bool,
-    /// It cannot apply effects that compute a key from others.
+    /// The replica cannot apply effects that compute a key from others.
     pub(super) needs_values: bool,
-    /// Its name as one, unless its release does not say it.
+    /// The replica's member name. Earlier releases do not send it.
     pub(super) member: Option<NodeId>,
     full_syncs: u64,
     partial_syncs: u64,
@@ -101,13 +101,13 @@ impl Slot {
         self.gone_at = Some(now);
     }
 
-    /// It fell out of the backlog.
+    /// Counts a full sync for a replica that fell out of the backlog.
     pub(super) fn begin_full_sync(&mut self) {
         self.full_syncs += 1;
         self.freshness.begin_full_sync();
     }
 
-    /// Whether it has more than before.
+    /// Records an acknowledgement. Returns whether the replica has advanced.
     pub(super) fn acknowledge(
         &mut self,
         offset: u64,

@@ -102,12 +102,13 @@ impl FileWriter {
         put_string(&mut self.out, code);
     }
 
-    /// Begins database 0, of so many keys, so many of them with a deadline. They are what Redis makes its tables for.
+    /// Begins database 0, which has `keys` keys, `with_deadline` of them with a deadline. Redis
+    /// sizes its tables by these counts.
     pub fn database(&mut self, keys: u64, with_deadline: u64) {
         self.numbered_database(0, keys, with_deadline);
     }
 
-    /// The same for any database.
+    /// Begins the database `number`, with the sizes for Redis's tables.
     pub fn numbered_database(&mut self, number: u32, keys: u64, with_deadline: u64) {
         self.out.push(opcode::DATABASE);
         put_length(&mut self.out, number.into());
@@ -124,7 +125,7 @@ impl FileWriter {
         self.key_with_access(entry, None, fields_now_ms)
     }
 
-    /// The same, with its idle time or its counter.
+    /// Writes a key with its idle time or its counter.
     ///
     /// # Errors
     /// As [`FileWriter::key`].

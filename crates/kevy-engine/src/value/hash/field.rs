@@ -22,9 +22,9 @@ pub const LATEST_DEADLINE_MS: i64 = (1 << 46) - 1;
 pub struct Field<'a> {
     /// Its name.
     pub name: &'a [u8],
-    /// What it holds.
+    /// What the field holds.
     pub value: &'a [u8],
-    /// When it goes, in Unix milliseconds.
+    /// When it expires, in Unix milliseconds.
     pub deadline: Option<i64>,
 }
 
@@ -78,7 +78,8 @@ impl<'a> Field<'a> {
         bytes.extend_from_slice(self.value);
     }
 
-    /// Whether it differs from `old`, which has its name, only in the bytes of the value. Those end both encodings.
+    /// Whether the field differs from `old`, which has its name, only in the bytes of the value.
+    /// Those end both encodings.
     #[inline]
     pub(super) fn has_layout_of(self, old: Field<'_>) -> bool {
         self.value.len() == old.value.len() && self.deadline == old.deadline
@@ -157,7 +158,7 @@ impl OwnField {
     pub(super) fn field(&self) -> Field<'_> {
         match Field::read(&self.0) {
             Some((field, _)) => field,
-            // Never: by the invariant.
+            // Unreachable by the invariant.
             None => Field {
                 name: &[],
                 value: &[],
@@ -188,7 +189,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn an_encoded_field_reads_back() {
         for name_len in [0, 1, 7, 8, 31, 32, 10_000] {
             for value_len in [0, 15, 16, 127, 128] {
                 for deadline in [None, Some(0), Some(i64::MAX)] {

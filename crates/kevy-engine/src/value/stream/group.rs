@@ -36,11 +36,11 @@ type Ids = SortedMap<StreamId, ()>;
 /// An entry delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// To whom.
+    /// The consumer that got the entry.
     pub consumer: ConsumerNumber,
-    /// When last, in Unix milliseconds.
+    /// The time of the last delivery, in Unix milliseconds.
     pub delivered_ms: i64,
-    /// How often.
+    /// The number of deliveries.
     pub deliveries: i64,
 }
 
@@ -52,9 +52,9 @@ pub struct ConsumerNumber(pub(super) u32);
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Name,
-    /// When it last asked for something, in Unix milliseconds.
+    /// When the consumer last asked for something, in Unix milliseconds.
     pub seen_ms: i64,
-    /// When it was last given an entry, in Unix milliseconds, if ever.
+    /// When the consumer was last given an entry, in Unix milliseconds, if ever.
     pub active_ms: Option<i64>,
     /// `None` until it is first given an entry.
     pending: Option<Box<Ids>>,

@@ -19,7 +19,8 @@ use std::sync::atomic::AtomicUsize;
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
 pub(super) const OWNER_COST: usize = 48;
-/// The same for an owner that accepts no connections, and so has nothing else to do.
+/// The minimum cost of a part that is sent to an owner that accepts no connections, and so has
+/// nothing else to do.
 const COMPUTE_ONLY_COST: usize = 8;
 /// How much memory a byte of requests is taken to need.
 const GROWTH_PER_BYTE: u64 = 16;
@@ -156,7 +157,8 @@ impl Shard {
         is_admitted
     }
 
-    /// Such a mutant is to be caught by what clients see, not by the log's assertion.
+    /// Whether an injected bug reorders parts. The simulator must catch it by what clients see, not
+    /// by the log's assertion.
     fn breaks_order(&self) -> bool {
         self.env.is_mutant(Mutation::OppositeOrders)
             || self.env.is_mutant(Mutation::HalfVisibleBatch)
@@ -173,6 +175,8 @@ impl Shard {
                 } else {
                     COMPUTE_ONLY_COST
                 } && (accepts || !self.env.is_simulated());
+            // This shard runs the part itself if waking the owner would gain nothing: the shards
+            // share cores, the owner is inactive, or the part is small and alone in its queue.
             let helps = self.exec.batches.shares_cores
                 || !(is_slow || self.env.is_active(store))
                 || (is_small && self.shared.queues.len(store) <= 1);
@@ -186,7 +190,8 @@ impl Shard {
         }
     }
 
-    /// Its sessions run their requests one by one, which gives each its own refusal or wait.
+    /// Returns a batch's requests to their sessions, which run them one by one, which gives each
+    /// its own refusal or wait.
     #[cold]
     pub(super) fn hand_back(&mut self, batch: Batch) {
         self.hand_back_for(batch, Route::Refused);

@@ -29,7 +29,7 @@ impl Shard {
         }
     }
 
-    /// A shard has answered that.
+    /// Counts a shard's answer to the current phase.
     pub(in crate::shard) fn note_phase_done(&mut self, answer: &Answer) {
         if let Some(job) = &mut self.lifecycle.keeper.job {
             job.has_failed_answer |= matches!(answer, Answer::Count(1..));
@@ -87,7 +87,7 @@ impl Shard {
         self.reply(caller, Answer::Done);
     }
 
-    /// Goes on with the end of the log. Once a turn.
+    /// Continues the end of the log. Called once per turn.
     #[cold]
     pub(in crate::shard) fn advance_closing(&mut self) {
         self.log_all();
