@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Jobs per second of unchanged BullMQ on kevy and on redis-server, across a restart (docs/PERFGATE.md).
+// Jobs per second of unchanged BullMQ on kevy and on redis-server, across a restart (benches/README.md).
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";

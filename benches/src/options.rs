@@ -34,7 +34,7 @@ use crate::workload::{Command, Fsync, Workload};
 #[command(
     name = "perfgate",
     version,
-    after_help = "docs/PERFGATE.md has examples and gates."
+    after_help = "benches/README.md has examples and gates."
 )]
 #[allow(
     clippy::struct_excessive_bools,

@@ -58,7 +58,7 @@ fn change(directory: &Path, file: &str, how: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).expect("it can be written");
 }
 
-/// Where the frames of a segment begin: docs/PERSISTENCE.md draws them.
+/// Where the frames of a segment begin: crates/kevy-log/FORMAT.md draws them.
 fn frames(segment: &[u8]) -> Vec<usize> {
     let mut starts = Vec::new();
     let mut at = SEGMENT_HEADER;

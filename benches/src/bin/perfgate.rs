@@ -1,4 +1,4 @@
-//! `perfgate`: the end-to-end performance gate. Everything is in the library; see `docs/PERFGATE.md`.
+//! `perfgate`: the end-to-end performance gate. Everything is in the library; see `benches/README.md`.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;

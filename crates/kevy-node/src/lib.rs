@@ -4,7 +4,7 @@
 //! pure machine: bytes, messages and the time come in through `handle_*`, replies and messages go out through `poll_*`.
 //! [`drive::drive`] joins it to a [`host`].
 //!
-//! The modules are layers, each with one state type; `docs/ARCHITECTURE.md` has the map. Public modules have the paths of
+//! The modules are layers, each with one state type; this crate's `README.md` has the map. Public modules have the paths of
 //! release 0.1.0.
 //!
 //! The way of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->

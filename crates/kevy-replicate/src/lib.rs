@@ -7,7 +7,7 @@
 //! * `psync`: the replica's side of Redis's own protocol, for following a Redis or a Valkey.
 //! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
 //!
-//! Who calls what, and what is promised, is drawn in docs/REPLICATION.md; the bytes in [`kevy_proto::replication`].
+//! Who calls what, and what is promised, is drawn in this crate's README.md; the bytes in [`kevy_proto::replication`].
 
 #![forbid(unsafe_code)]
 

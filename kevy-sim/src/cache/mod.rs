@@ -1,5 +1,5 @@
 //! A primary at `maxmemory` and its replica, with clients that cache keys, call functions and work off a stream. The primary is killed
-//! now and then. `docs/SIMULATION.md` lists the checks.
+//! now and then. `kevy-sim/README.md` lists the checks.
 
 mod clients;
 mod jobs;

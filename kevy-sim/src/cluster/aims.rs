@@ -1,5 +1,5 @@
 //! Troubles that belong together: each leads to one of the rare situations in which an election can go wrong.
-//! docs/SIMULATION.md has a table of them.
+//! kevy-sim/README.md has a table of them.
 
 use super::ClusterOptions;
 use super::troubles::{Cut, Remedy, Troubles};

@@ -5,7 +5,7 @@ use super::source::{code_only, paths, without_tests};
 
 const SOURCES: &str = "crates/kevy-node/src/";
 
-/// The table of docs/ARCHITECTURE.md, lowest layer first.
+/// The table of crates/kevy-node/README.md, lowest layer first.
 const LAYERS: &[&[&str]] = &[
     &["base"],
     &["group", "metrics", "scripting", "store"],

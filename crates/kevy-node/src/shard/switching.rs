@@ -33,7 +33,7 @@ pub async fn resume_scopes(
         Memory::Known(memory) => !memory.forgotten,
         Memory::Stored(state) => !state.memory.forgotten,
     };
-    // Release f2dc398 leaves `SCOPE_MEMORY_FILE` behind, and does not write `WRITERS_FILE`.
+    // Release 0.1.0-2 leaves `SCOPE_MEMORY_FILE` behind, and does not write `WRITERS_FILE`.
     let is_left_behind =
         epoch(disk).await? > Epoch(0) && read(disk, WRITERS_FILE, 1).await?.is_none();
     if has_joined && !is_left_behind {

@@ -165,7 +165,7 @@ impl Member {
         let old = ScopeState::decode(file)
             .ok()
             .map(|old| upgrade::convert(&old, cx.router.table(), cx.rng.next_u64() | 1));
-        // Release f2dc398 left its file behind when a group went back to elections.
+        // Release 0.1.0-2 left its file behind when a group went back to elections.
         let (converted, old_contents) = old.filter(|_| recovered.elected.is_none()).unzip();
         let logged = recovered
             .copies

@@ -102,7 +102,7 @@ impl Stored {
     }
 }
 
-/// Release f2dc398 stores no record of a scope that is in its first term.
+/// Release 0.1.0-2 stores no record of a scope that is in its first term.
 fn first_record(own: NodeId, table: &ScopeTable, prefix: &Prefix, copy: &CopyState) -> ScopeRecord {
     let has_written = copy.complete > Some(Generation::default()) && !copy.is_received;
     let configured = table.find(prefix.as_bytes());
