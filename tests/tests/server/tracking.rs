@@ -69,7 +69,10 @@ fn opting_in_and_out_is_about_the_next_request() {
         assert_eq!(reader.run("CLIENT CACHING YES"), Reply::ok());
         reader.run("GET b");
         reader.run("GET c");
-        writer.run("MSET a 1 b 1 c 1");
+        reader.run("CLIENT CACHING YES");
+        reader.run("PING");
+        reader.run("GET d");
+        writer.run("MSET a 1 b 1 c 1 d 1");
         assert_eq!(invalidated(&mut reader), Some(keys(&["b"])));
         reader.run("CLIENT TRACKING OFF");
         reader.run("CLIENT TRACKING ON OPTOUT");

@@ -348,8 +348,8 @@ impl Shard {
             }
             Handler::Node(command) => {
                 self.execute_on_node(session, command.run, args);
-                // Connection commands do not use up `CLIENT CACHING`.
-                if command.group != "connection" {
+                // Only the subcommands of `CLIENT` do not use up `CLIENT CACHING`.
+                if !args.at(0).eq_ignore_ascii_case(b"client") {
                     session.forget_caching();
                 }
             }
