@@ -339,7 +339,11 @@ impl<E: Keyed> SegmentedTable<E> {
         let half = entries.len() / 2;
         let mut lower = Vec::with_capacity(half + half / 8);
         let mut upper = Vec::with_capacity(half + half / 8);
-        for entry in entries {
+        let mut entries = entries.into_iter();
+        while let Some(entry) = entries.next() {
+            if let Some(later) = entries.as_slice().get(KEYS_AHEAD) {
+                later.prefetch_key();
+            }
             let side = if is_upper(&entry) {
                 &mut upper
             } else {

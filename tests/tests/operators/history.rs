@@ -94,8 +94,13 @@ fn follow(directory: &Path, port: u16, flags: &[&str]) -> Process {
 #[test]
 fn every_state_comes_back_across_snapshots_flushes_and_crashes() {
     let (mut server, mut states) = (Spec::threads(2).durable().start(), Vec::new());
+    server.connect().run("SET early 1");
+    states.push((now(), server.connect().run("DEBUG DIGEST")));
+    server.connect().run("DEL early");
+    // These keys are in no log, so the snapshot with them must stay.
+    server.connect().run("DEBUG POPULATE 3000");
     for line in [
-        "DEBUG POPULATE 3000",
+        "SAVE",
         "HSET h a 1",
         "SAVE",
         "MOVE h 3",

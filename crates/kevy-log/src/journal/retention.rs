@@ -20,6 +20,8 @@ pub(super) struct Retention {
     pub(super) snapshot_state: Option<Position>,
     /// Segments before this one are not kept once they are superseded.
     first_keepable: u64,
+    /// The segments before this one lack keys that are in memory.
+    first_complete: u64,
 }
 
 #[doc(hidden)]
@@ -93,6 +95,11 @@ impl Journal {
         self.retention.first_keepable = self.next_segment();
     }
 
+    /// Keys were made without the log, so the history cannot do without the next snapshot.
+    pub fn note_unlogged_keys(&mut self) {
+        self.retention.first_complete = self.next_segment();
+    }
+
     /// Gives up the history and the superseded segments if `fault` says that the disk is full. Returns whether there were any.
     pub fn make_room(&mut self, fault: &DiskFault) -> bool {
         let is_full = matches!(
@@ -121,7 +128,10 @@ impl Journal {
 
     /// Whether the files that the manifest names are intact, and lead to the keys in memory.
     pub(super) fn is_continuous(&self) -> bool {
-        self.retention.first_keepable <= self.config.manifest.segments.0
+        self.retention
+            .first_keepable
+            .max(self.retention.first_complete)
+            <= self.config.manifest.segments.0
     }
 
     pub(super) fn has_superseded(&self) -> bool {

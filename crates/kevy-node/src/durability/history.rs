@@ -49,6 +49,13 @@ impl Durability {
             .unwrap_or_default()
     }
 
+    /// As in Redis, the keys of `DEBUG POPULATE` reach the disk only with the next snapshot.
+    pub(crate) fn note_unlogged_keys(&self) {
+        if let Some(mut log) = self.log() {
+            log.journal.note_unlogged_keys();
+        }
+    }
+
     /// A log that is being switched on or off has no layout.
     fn has_files(&self) -> bool {
         self.has_log && !self.saves_dumps() && !self.is_closing()

@@ -15,7 +15,13 @@ impl Shard {
         if let Some(request) = self.take_replay_fault(Target::Stream(0)) {
             self.with_replication(|replication, cx| replication.note_rejected(cx, &request));
         }
+        // The chunks of one turn are queued together, because the stores' owners are woken only at its end.
+        let mut chunks = None;
         while let Some(taken) = self.with_replication(Replication::take_effects) {
+            if let Some(mut sorter) = chunks.take_if(|_| !matches!(taken, Taken::SnapshotChunk(_)))
+            {
+                self.queue_sorted(&mut sorter);
+            }
             let has_applied = self.apply_pending();
             match taken {
                 Taken::Batch if has_applied => {}
@@ -24,7 +30,11 @@ impl Shard {
                     self.begin_replacements(Replacement::FullSync);
                     self.with_replication(|replication, _| replication.begin_install());
                 }
-                Taken::SnapshotChunk(chunk) => self.load_chunk(&chunk),
+                Taken::SnapshotChunk(chunk) => {
+                    self.sort_chunk(chunks.get_or_insert_with(|| Sorter::new(INCOMING)), &chunk);
+                    self.stores.release();
+                    continue;
+                }
                 Taken::SnapshotEnd(position) => self.end_install(position),
                 Taken::SnapshotAbort => {
                     self.latch_all();
@@ -63,18 +73,16 @@ impl Shard {
         is_ready
     }
 
-    fn load_chunk(&mut self, chunk: &[u8]) {
+    fn sort_chunk(&mut self, sorter: &mut Sorter, chunk: &[u8]) {
         let mut incoming = IncomingKeys::default();
         if self
             .replication
             .as_deref_mut()
             .is_some_and(|of| of.swap_incoming(&mut incoming))
         {
-            let mut sorter = Sorter::new(INCOMING);
             incoming.take(chunk, self.shards(), |requests| {
-                self.sort_effects(&mut sorter, requests)
+                self.sort_effects(sorter, requests);
             });
-            self.queue_sorted(&mut sorter);
             self.with_replication(|replication, _| replication.swap_incoming(&mut incoming));
         }
     }

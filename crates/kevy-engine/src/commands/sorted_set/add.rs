@@ -173,6 +173,9 @@ pub(in crate::commands) fn add<'a>(
     elements: impl Iterator<Item = (&'a [u8], f64)>,
 ) -> Result<(), ErrorReply> {
     let change = |set: &mut SortedSet, limits: &EncodingLimits| {
+        if elements.size_hint().0 > 1 && set.is_empty() && !options.if_present {
+            return fill(set, limits, options, elements.collect());
+        }
         let mut outcome = Outcome::default();
         for (member, score) in elements {
             change_one(set, limits, options, (member, score), &mut outcome)?;
@@ -204,6 +207,25 @@ pub(in crate::commands) fn add<'a>(
     Ok(())
 }
 
+/// Adds several elements to a new set.
+fn fill<'a>(
+    set: &mut SortedSet,
+    limits: &EncodingLimits,
+    options: Options,
+    elements: Vec<(&'a [u8], f64)>,
+) -> Result<Outcome<'a>, ErrorReply> {
+    let mut outcome = Outcome::default();
+    if let Some(packed) = SortedSet::pack(&elements, limits) {
+        (*set, outcome.added, outcome.changes) = (packed, elements.len(), elements);
+    } else {
+        for element in elements {
+            change_one(set, limits, options, element, &mut outcome)?;
+        }
+    }
+    Ok(outcome)
+}
+
+#[inline]
 fn change_one<'a>(
     set: &mut SortedSet,
     limits: &EncodingLimits,

@@ -187,6 +187,28 @@ impl SortedSet {
         }
     }
 
+    /// Packs a small set in one step, because each [`SortedSet::update`] would rewrite it. Returns `None` if the elements exceed the
+    /// limits of the compact form, or name a member twice.
+    pub(crate) fn pack(elements: &[(&[u8], f64)], limits: &EncodingLimits) -> Option<Self> {
+        let is_long = |(member, _): &(&[u8], f64)| member.len() > limits.zset_max_listpack_value;
+        if elements.len() > limits.zset_max_listpack_entries || elements.iter().any(is_long) {
+            return None;
+        }
+        let mut sorted: Vec<_> = elements
+            .iter()
+            .map(|&(member, score)| (member, score::stored(score)))
+            .collect();
+        sorted.sort_unstable_by_key(|(member, _)| *member);
+        if sorted.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+            return None;
+        }
+        // The sort is stable, so members with equal scores stay in order.
+        sorted.sort_by(|a, b| score::compare(a.1, b.1));
+        Some(Self {
+            form: Form::Packed(Packed::from_ordered(&sorted)),
+        })
+    }
+
     /// Gives a member a score, adding it if it is missing.
     pub fn set(&mut self, member: &[u8], score: f64, limits: &EncodingLimits) {
         self.update(member, limits, |_| Some(score));

@@ -144,12 +144,18 @@ impl Shard {
         self.take_permit();
         let shares = self.push_sorted(sorter);
         self.stores.release();
-        self.start_replays(&shares, false);
         for (id, _) in shares {
             if self.shared.queues.len(id) > QUEUED_REPLAYS {
-                self.latch_alone(id);
+                // Only the excess is applied here, or the owner's core would have nothing to do.
+                self.latch_attending(id);
+                self.run_first_parts(
+                    id,
+                    self.shared.queues.len(id).saturating_sub(QUEUED_REPLAYS),
+                );
                 self.stores.release();
             }
+            // Even one compressed block is worth waking its owner for.
+            self.env.wake(id);
         }
     }
 

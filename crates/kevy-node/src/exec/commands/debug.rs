@@ -176,6 +176,7 @@ fn populate(
         .map(|size| positive(size, LONGEST_TEXT_BYTES))
         .transpose()?;
     let value_bytes = size.map(|size| size as usize).filter(|size| *size > 0);
+    shard.durability.note_unlogged_keys();
     shard.populate(
         (None, session.selection.database),
         count,

@@ -148,7 +148,7 @@ impl Shard {
     }
 
     #[inline]
-    fn latch_attending(&mut self, id: ShardId) {
+    pub(in crate::exec) fn latch_attending(&mut self, id: ShardId) {
         if !self.stores.try_latch(id) {
             self.wait_attending(|stores| stores.wait_for(id));
         }
