@@ -6,13 +6,12 @@ use kevy_tests::reply::Reply;
 use kevy_tests::server::{Server, Spec};
 
 /// Parts go to their owners, however many cores the machine has. The keys `a`, `b` and `c` are in three stores.
+/// There is no log, with which a batch would be handed back if the machine stalled a shard.
 fn start() -> (Server, Connection) {
-    let server = Spec::threads(4)
-        .arg("--assumed-cores")
-        .arg("4")
-        .durable()
-        .start();
-    let client = server.connect();
+    let server = Spec::threads(4).arg("--assumed-cores").arg("4").start();
+    let mut client = server.connect();
+    // Once all shards have answered, none holds requests back for its start.
+    client.run("INFO");
     (server, client)
 }
 
@@ -331,6 +330,37 @@ fn a_pop_fails_at_an_earlier_key_that_has_got_another_type() {
         client.run("LPUSH b job");
         assert!(worker.read().unwrap().error().starts_with("WRONGTYPE"));
     }
+}
+
+#[test]
+fn a_change_of_one_group_among_several_reaches_its_blocked_consumer() {
+    let (server, mut client) = start();
+    client.run("XADD s 1 f v");
+    let mut consumers = [0, 1, 2].map(|n| {
+        client.run(&format!("XGROUP CREATE s g{n} $"));
+        let mut consumer = server.connect();
+        send(
+            &mut consumer,
+            &[format!(
+                "XREADGROUP GROUP g{n} c COUNT 1 BLOCK 0 STREAMS s >"
+            )],
+        );
+        consumer
+    });
+    await_field(&mut client, "blocked_clients", "3");
+    client.run("XGROUP DESTROY s g0");
+    assert!(consumers[0].read().unwrap().error().starts_with("NOGROUP"));
+    client.run("XGROUP SETID s g1 0");
+    assert_eq!(consumers[1].read().unwrap().items().len(), 1);
+}
+
+#[test]
+fn keys_in_the_slot_of_an_awaited_one_are_written_in_batches() {
+    let (server, mut client) = start();
+    let mut worker = server.connect();
+    block(&mut worker, &mut client, "BRPOP a b c 0");
+    pipeline(&mut client, &numbered("MSET {a}# 1 {b}# 1", 64));
+    assert_eq!(count(&mut client, "requests_batched"), 64);
 }
 
 #[test]

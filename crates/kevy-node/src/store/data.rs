@@ -3,7 +3,7 @@
 use super::KeyRef;
 use super::effect_forms::EffectForms;
 use super::log_buffer::LogBuffer;
-use super::ordered_slots::OrderedSlots;
+use super::ordered_keys::OrderedKeys;
 use super::readers::TrackingTable;
 use super::redis_feed::Tap;
 use super::waiters::Waiters;
@@ -71,7 +71,7 @@ impl Store {
     pub(crate) fn new(
         keyspace: Keyspace,
         settings: &Settings,
-        ordered_slots: Arc<OrderedSlots>,
+        ordered_keys: Arc<OrderedKeys>,
     ) -> Self {
         let mut store = Self {
             keyspace,
@@ -83,7 +83,7 @@ impl Store {
             forms: EffectForms::default(),
             watches: Watches::default(),
             tracking: TrackingTable::default(),
-            waiters: Waiters::new(ordered_slots),
+            waiters: Waiters::new(ordered_keys),
             is_abandoned: false,
             loaded_keys: 0,
             changes: 0,

@@ -13,7 +13,7 @@ mod feeding;
 mod latches;
 pub mod lock_table;
 mod log_buffer;
-mod ordered_slots;
+mod ordered_keys;
 mod permit;
 mod ranking;
 mod readers;
@@ -43,7 +43,7 @@ use crossbeam_utils::CachePadded;
 use kevy_proto::time::{Instant, UnixMillis};
 use latches::Latch;
 pub(crate) use lock_table::{Access, Claim, Ticket};
-use ordered_slots::OrderedSlots;
+use ordered_keys::OrderedKeys;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub(crate) use readers::Listeners;
 pub use reclaiming::{Garbage, Reclaimer};
@@ -135,8 +135,8 @@ impl Stores {
     }
 
     #[inline]
-    pub(crate) fn ordered_slots(&self) -> &OrderedSlots {
-        &self.shared.ordered_slots
+    pub(crate) fn ordered_keys(&self) -> &OrderedKeys {
+        &self.shared.ordered_keys
     }
 
     #[inline]

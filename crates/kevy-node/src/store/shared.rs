@@ -3,7 +3,7 @@
 use super::admission::{Admission, Admissions};
 use super::data::Store;
 use super::latches::Table;
-use super::ordered_slots::OrderedSlots;
+use super::ordered_keys::OrderedKeys;
 use super::permit::Permit;
 use super::ranking::Ranking;
 use super::reclaiming::LazyFree;
@@ -35,7 +35,7 @@ pub(crate) struct SharedStores {
     pub(super) lanes: Lanes<Changed>,
     pub(super) backpressure: Backpressure,
     pub(super) clock: CachePadded<ExpiryClock>,
-    pub(super) ordered_slots: Arc<OrderedSlots>,
+    pub(super) ordered_keys: Arc<OrderedKeys>,
     pub(super) lazy_free: Arc<LazyFree>,
     /// What all shards know that they hold in memory, as of their last crons.
     pub(super) held_bytes: AtomicU64,
@@ -48,7 +48,7 @@ pub(crate) struct SharedStores {
 impl SharedStores {
     pub(crate) fn new(config: &ShardConfig, shards: u16) -> Self {
         let mut rng = Rng::from_seed(config.seed);
-        let ordered_slots = Arc::new(OrderedSlots::new(shards));
+        let ordered_keys = Arc::new(OrderedKeys::new(shards));
         let stores = (0..shards).map(|index| {
             let partition = Partition {
                 index,
@@ -57,7 +57,7 @@ impl SharedStores {
             Store::new(
                 Keyspace::with_partition(rng.next_u64(), partition),
                 &config.settings,
-                Arc::clone(&ordered_slots),
+                Arc::clone(&ordered_keys),
             )
         });
 
@@ -69,7 +69,7 @@ impl SharedStores {
             lanes: Lanes::new(shards.into()),
             backpressure: Backpressure::default(),
             clock: ExpiryClock(AtomicI64::new(config.now.unix.0)).into(),
-            ordered_slots,
+            ordered_keys,
             lazy_free: Arc::default(),
             held_bytes: AtomicU64::new(0),
             feeds: config

@@ -1,7 +1,7 @@
 //! The clients that wait for keys of a store, in the order of their arrival.
 
 use super::data::shrink;
-use super::ordered_slots::OrderedSlots;
+use super::ordered_keys::OrderedKeys;
 use super::{DatabaseKey, KeyRef};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -51,7 +51,7 @@ pub(crate) struct Waiters {
     /// Invariant: no queue is empty.
     queues: HashMap<DatabaseKey, Queue, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
-    ordered_slots: Arc<OrderedSlots>,
+    ordered_keys: Arc<OrderedKeys>,
     /// How many keys are awaited for a consumer group, whose readers must hear that the key is gone.
     keys_of_consumers: usize,
     /// The readers that claim idle entries.
@@ -77,12 +77,12 @@ struct Registered {
 }
 
 impl Waiters {
-    pub(super) fn new(ordered_slots: Arc<OrderedSlots>) -> Self {
+    pub(super) fn new(ordered_keys: Arc<OrderedKeys>) -> Self {
         Self {
             next_place: 0,
             queues: HashMap::default(),
             by_connection: HashMap::default(),
-            ordered_slots,
+            ordered_keys,
             keys_of_consumers: 0,
             claimers: BTreeSet::new(),
         }
@@ -120,7 +120,7 @@ impl Waiters {
 
     /// Removes the waiters of this store, `id`, that were served from another one.
     pub(crate) fn remove_served(&mut self, id: ShardId) {
-        for connection in self.ordered_slots.take_served(id) {
+        for connection in self.ordered_keys.take_served(id) {
             if self
                 .by_connection
                 .get(&connection)
@@ -137,9 +137,22 @@ impl Waiters {
             .get(&key)
             .is_some_and(|queue| match effect.at(0) {
                 b"XACK" | b"XDEL" | b"XTRIM" => false,
-                b"XGROUP" | b"XCLAIM" => queue.consumers > 0,
+                b"XGROUP" => self.awaits_group(queue, effect.at(3)),
+                b"XCLAIM" => self.awaits_group(queue, effect.at(2)),
                 _ => true,
             })
+    }
+
+    /// Whether a consumer of this group may be in the queue. Otherwise each read of one group would look at all the others.
+    fn awaits_group(&self, queue: &Queue, group: &[u8]) -> bool {
+        let has_plain_reader = || {
+            let words: [&[u8]; 7] = [b"XREADGROUP", b"GROUP", group, b"c", b"STREAMS", b"k", b">"];
+            queue
+                .by_kind
+                .contains_key(&Awaited::Group.kind(RequestBuffer::from_slices(words).args()))
+        };
+        queue.consumers > 0
+            && (queue.by_kind.len() == 1 || !self.claimers.is_empty() || has_plain_reader())
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &DatabaseKey> {
@@ -202,7 +215,7 @@ impl Waiters {
             });
 
         if waiter.needs > Needs::Store {
-            self.ordered_slots.add(key);
+            self.ordered_keys.add(key);
         }
         let key = KeyRef::new(waiter.database, key);
         registered.keys.push(key.owned());
@@ -229,7 +242,7 @@ impl Waiters {
         self.claimers.remove(&connection);
         for key in keys {
             if waiter.needs > Needs::Store {
-                self.ordered_slots.remove(&key.key);
+                self.ordered_keys.remove(&key.key);
             }
             if let Some(queue) = self.queues.get_mut(&key)
                 && let Some(alike) = queue.by_kind.get_mut(&kind)

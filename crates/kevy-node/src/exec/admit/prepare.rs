@@ -211,7 +211,7 @@ impl Shard {
         } else {
             self.acquire(may_wait)?;
         }
-        if self.stores.ordered_slots().any() {
+        if self.stores.ordered_keys().any() {
             self.acquire_for_waiters(|shard| shard.needs_of_waiters(session, command, args))?;
         }
         // A function may have been replaced by one that is not confined, before the latches were taken.
@@ -237,7 +237,7 @@ impl Shard {
                 Needs::Store => return Ok(()),
                 // This gives the latches up for a moment, so other waiters may come.
                 Needs::Permit if !self.stores.try_permit() => self.acquire_in_order()?,
-                Needs::Permit if !self.stores.ordered_slots().has_wrong_type() => return Ok(()),
+                Needs::Permit if !self.stores.ordered_keys().has_wrong_type() => return Ok(()),
                 Needs::Permit | Needs::AllStores => return self.acquire_all_for(Exclusive::Waiter),
             }
         }
@@ -277,7 +277,7 @@ impl Shard {
             || command.flags.contains(Flags::RUNS_SCRIPT);
         let needs = |&(position, id): &(usize, ShardId)| {
             let key = KeyRef::new(session.selection.database, args.at(position));
-            if reaches_databases && self.stores.ordered_slots().has_key(key.key) {
+            if reaches_databases && self.stores.ordered_keys().has_key(key.key) {
                 return Needs::AllStores;
             }
             self.stores.latched(id).waiters.needs(key)
@@ -369,7 +369,7 @@ impl Shard {
         }
         if is_known {
             self.acquire(false)?;
-            if self.stores.ordered_slots().any() {
+            if self.stores.ordered_keys().any() {
                 self.acquire_for_waiters(|shard| shard.needs_of_queue(session))?;
             }
             if version == self.scripts.version() {

@@ -15,7 +15,6 @@ use kevy_engine::Command;
 use kevy_engine::executor::is_whole;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Decoder};
-use kevy_proto::slot::slot_of;
 
 /// A shorter pipeline is quicker to run directly.
 pub(super) const FEWEST_REQUESTS: usize = 8;
@@ -146,7 +145,7 @@ impl Shard {
         let takes_any_write = takes_any_read
             && allowed == Allowed::Writes
             && !tracks
-            && !self.stores.ordered_slots().any();
+            && !self.stores.ordered_keys().any();
         // Under `maxmemory` a batch is admitted by its length.
         let is_limited = self.env.settings().server.maxmemory > 0;
         let is_long = |request: &Decoded| request.end - request.start > LONGEST_REQUEST_BYTES;
@@ -242,12 +241,11 @@ impl Shard {
             .positions(args, &mut self.exec.batches.positions);
         let forwarding = self.scopes.as_ref().filter(|_| self.may_forward(session));
         self.exec.batches.positions.iter().all(|at| {
-            let (key, slot) = (args.at(*at), slot_of(args.at(*at)));
-            let owner = self.env.map().owner(slot);
-            !matches!(session.peer.door, Door::Shard(door) if door != owner)
+            let key = args.at(*at);
+!matches!(session.peer.door, Door::Shard(door) if door != self.env.map().owner_of_key(key))
                 && self.scope_admits(key, writes)
                 && forwarding.is_none_or(|scoping| scoping.foreign_writer(&[key]).is_none())
-                && !(writes && self.stores.ordered_slots().contains(slot))
+                && !(writes && self.stores.ordered_keys().has_key(key))
         })
     }
 

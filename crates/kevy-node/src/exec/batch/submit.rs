@@ -10,7 +10,6 @@ use crate::metrics::Route;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
-use kevy_proto::slot::slot_of;
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -95,10 +94,10 @@ impl Shard {
     }
 
     fn admits_part(&self, part: &Part, input: &[u8]) -> bool {
-        let slots = self.stores.ordered_slots();
-        let is_awaited = |key| slots.contains(slot_of(key));
+        let ordered = self.stores.ordered_keys();
+        let is_awaited = |key| ordered.has_key(key);
         self.shared.queues.len(part.store) < QUEUED_PARTS
-            && !(part.writes && slots.any() && part.keys(input).any(is_awaited))
+            && !(part.writes && ordered.any() && part.keys(input).any(is_awaited))
     }
 
     /// Queues the parts of a batch. False if its pinned epoch would make all writes wait for long work.

@@ -145,7 +145,7 @@ impl Shard {
             let entry = store.keyspace.held(key.key);
             let Some(waiter) = store.waiters.next(&mut suited, key, entry, now) else {
                 if entry.is_some() && store.waiters.has_wide_pops(key) {
-                    self.stores.ordered_slots().note_wrong_type();
+                    self.stores.ordered_keys().note_wrong_type();
                 }
                 return true;
             };
@@ -228,7 +228,7 @@ impl Shard {
                 self.stores.get(*id).waiters.remove(waiter.connection);
             } else {
                 self.stores
-                    .ordered_slots()
+                    .ordered_keys()
                     .note_served(*id, waiter.connection);
             }
         }

@@ -51,7 +51,7 @@ impl Shard {
         allowed == Allowed::Writes
             && id == self.env.id()
             && self.scopes.is_none()
-            && !self.stores.ordered_slots().any()
+            && !self.stores.ordered_keys().any()
     }
 
     /// Whether a request to the latched store is not refused, better left to the owner, or to be announced as long work.
@@ -66,7 +66,7 @@ impl Shard {
         let (request, key) = (window.get(at), window.args(at, input).at(1));
         allowed.includes(request.traits.may_write)
             && self.scope_admits(key, request.traits.may_write)
-            && !(request.traits.may_write && self.stores.ordered_slots().has_key(key))
+            && !(request.traits.may_write && self.stores.ordered_keys().has_key(key))
             && !self.may_be_slow_on(id, request.found, key)
             && !(self.may_delay_pins(request.found.index) && self.is_large(id, key))
     }

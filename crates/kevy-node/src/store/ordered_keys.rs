@@ -1,17 +1,18 @@
-//! The slots of keys whose waiters only the holder of the permit may serve. Batches do not write to them.
+//! A counting Bloom filter of the keys whose waiters only the holder of the permit may serve. Batches do not write to them.
 
+use foldhash::quality::FixedState;
 use kevy_proto::ids::{ConnectionId, ShardId};
-use kevy_proto::slot::slot_of;
 use parking_lot::Mutex;
+use std::hash::BuildHasher;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
-/// Slots that are equal modulo this share a counter.
+/// Each key has two of so many counters.
 const COUNTERS: usize = 4096;
 
 /// Counts rise only under the permit, so its holder misses none.
 #[derive(Debug)]
-pub(crate) struct OrderedSlots {
+pub(crate) struct OrderedKeys {
     total: AtomicUsize,
     counters: Box<[AtomicU32]>,
     /// A key for which a pop waits has got another type. The pop must then look at all of its keys, which may fail it.
@@ -20,7 +21,7 @@ pub(crate) struct OrderedSlots {
     served: Box<[Mutex<Vec<ConnectionId>>]>,
 }
 
-impl OrderedSlots {
+impl OrderedKeys {
     pub(super) fn new(stores: u16) -> Self {
         Self {
             total: AtomicUsize::new(0),
@@ -52,30 +53,35 @@ impl OrderedSlots {
         self.total.load(Relaxed) > 0
     }
 
-    #[inline]
-    pub(crate) fn contains(&self, slot: u16) -> bool {
-        self.counter(slot).load(Relaxed) > 0
-    }
-
+    /// True for all of the keys, and for few others.
     #[inline]
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
-        self.any() && self.contains(slot_of(key))
+        self.any()
+            && self
+                .counters_of(key)
+                .iter()
+                .all(|counter| counter.load(Relaxed) > 0)
     }
 
     pub(super) fn add(&self, key: &[u8]) {
         if self.total.fetch_add(1, Relaxed) == 0 {
             self.has_wrong_type.store(false, Relaxed);
         }
-        self.counter(slot_of(key)).fetch_add(1, Relaxed);
+        for counter in self.counters_of(key) {
+            counter.fetch_add(1, Relaxed);
+        }
     }
 
     pub(super) fn remove(&self, key: &[u8]) {
         self.total.fetch_sub(1, Relaxed);
-        let before = self.counter(slot_of(key)).fetch_sub(1, Relaxed);
-        debug_assert!(before > 0, "it was added");
+        for counter in self.counters_of(key) {
+            let before = counter.fetch_sub(1, Relaxed);
+            debug_assert!(before > 0, "it was added");
+        }
     }
 
-    fn counter(&self, slot: u16) -> &AtomicU32 {
-        &self.counters[usize::from(slot) % COUNTERS]
+    fn counters_of(&self, key: &[u8]) -> [&AtomicU32; 2] {
+        let hash = FixedState::default().hash_one(key);
+        [hash, hash >> 32].map(|half| &self.counters[half as usize % COUNTERS])
     }
 }
