@@ -64,6 +64,8 @@ pub enum Mutant {
     SplitUnit,
     /// Under `always` a reply does not wait until its frame is durable.
     ReplyBeforeSync,
+    /// The time of a frame is rounded down to a second.
+    EarlyFrameTime,
     /// The mail of a batch is posted part by part, not in the order of the requests.
     UnsortedMail,
     /// The mail of a unit does not wait for that of earlier batches.
@@ -104,6 +106,7 @@ pub(crate) fn injected() -> Option<Mutation> {
         Mutant::EvictsAnyKey => Mutation::EvictsAnyKey,
         Mutant::UnloggedEviction => Mutation::UnloggedEviction,
         Mutant::SkippedInvalidation => Mutation::SkippedInvalidation,
+        Mutant::EarlyFrameTime => Mutation::EarlyFrameTime,
         Mutant::StaleLibrary => Mutation::StaleLibrary,
         Mutant::UnevenCut => Mutation::UnevenCut,
         Mutant::MissedWakeUp => Mutation::MissedWakeUp,
