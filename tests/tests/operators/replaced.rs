@@ -68,6 +68,8 @@ fn a_replica_keeps_what_its_primary_never_had() {
         write(&replica, "REPLICAOF NO ONE");
         write(&replica, &format!("SET a lost{round}"));
         write(&replica, &follow);
+        // The replica has all of the primary's writes already, so only its log tells that it has resynced.
+        replica.await_log("The replica is consistent", round + 2);
         await_same(&primary, &replica);
     }
     let kept = copies(&directory);
