@@ -4,6 +4,7 @@
 //!
 //! The same, at every byte, is tested without a process in `kevy_node::log`.
 
+use kevy_proto::log::{SegmentHeader, decode_frame};
 use kevy_tests::binary::repository;
 use kevy_tests::process::Signal;
 use kevy_tests::reply::Reply;
@@ -300,7 +301,11 @@ fn a_damaged_snapshot_is_refused_and_left_alone() {
             bytes[middle] ^= 1;
         });
         let damaged = fs::read(directory.path().join(name)).expect("the snapshot");
-        let words = [name.as_str(), "byte 64: "];
+        // The damage is in the second frame. The first has the snapshot's time.
+        let position = SegmentHeader::decode(&damaged).expect("a header").position;
+        let first = decode_frame(&damaged[64..], position).expect("a frame");
+        let place = format!("byte {}: ", 64 + first.len_bytes());
+        let words = [name.as_str(), &place];
         assert_ended(&durable(shards).end_in(directory.path()), 1, &words);
         assert_ended(&check(directory.path(), false), 1, &words);
         let words = [name.as_str(), "not repaired", "backup"];

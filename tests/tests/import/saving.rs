@@ -180,7 +180,8 @@ fn a_log_that_cannot_be_written_is_not_switched_on() {
     let mut client = server.connect();
     run(&mut client, "SET k v");
     assert_eq!(client.run("SAVE"), Reply::ok());
-    run(&mut client, "SETRANGE large 3000000 x");
+    // Even compressed, this exceeds the limit.
+    run(&mut client, "SETRANGE large 30000000 x");
     let reply = client.run("CONFIG SET appendonly yes maxmemory 1gb");
     assert!(reply.error().contains("Unable to turn on AOF"), "{reply:?}");
     assert_eq!(client.run("CONFIG GET appendonly").items()[1].text(), "no");

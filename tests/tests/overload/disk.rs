@@ -75,9 +75,10 @@ fn changes_stay_unsaved_after_a_failed_snapshot() {
     let mut server = Spec::threads(1).durable().start();
     let mut client = server.connect();
     set_limit(&mut server, Resource::Fsize, Some(50_000));
+    // Even compressed, this exceeds the limit.
     assert_eq!(
-        client.run("SETRANGE large 99999 x"),
-        Reply::Integer(100_000)
+        client.run("SETRANGE large 1999999 x"),
+        Reply::Integer(2_000_000)
     );
     assert_eq!(client.run("SAVE").error(), "ERR");
     let info = client.run("INFO persistence").text();
