@@ -100,7 +100,7 @@ fn sample(target: &Target, keys: u64) -> Result<[f64; 5], Error> {
     let server = launch::start(target, None)?;
     let mut rng = Rng::with_seed(1);
     let write = |id, out: &mut Vec<u8>| {
-        out.extend(encode(command(id, &mut rng).iter().map(String::as_bytes)))
+        out.extend(encode(command(id, &mut rng).iter().map(String::as_bytes)));
     };
     loader::fill(server.addr, 0..keys, write, |reply| {
         !matches!(reply, Reply::Error(_))

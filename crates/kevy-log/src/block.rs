@@ -143,7 +143,7 @@ impl<'a> Block<'a> {
                     Block::parse(effect)
                         .map(|block| read(&block))
                         .ok_or(EntryFault::Malformed),
-                )
+                );
             });
         }
         result

@@ -54,7 +54,7 @@ impl Operator {
             self.must_write(PREFIX).await?;
             self.disturb(member).await?;
         }
-        self.start(&Vec::from_iter(0..members)).await;
+        self.start(&(0..members).collect::<Vec<_>>()).await;
         probes
             .iter()
             .try_for_each(|probe| self.check_restore(probe))

@@ -92,14 +92,19 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
 };
     let inspection = inspect(&mut disk)?;
     text.push_str(&report::describe(&inspection));
-    // No start needs the history, so it has no part in the verdict.
+    // No start needs the history, so a repair succeeds without it.
     if inspection.is_whole()
         && block_on(kevy_log::Disk::list(&mut disk))
             .unwrap_or_default()
             .iter()
             .any(|name| kevy_log::history::is_kept(name))
     {
-        text.push_str(&history::verify(directory)?.0);
+        let (findings, is_whole) = history::verify(directory)?;
+        text.push_str(&findings);
+        if !is_whole {
+            text.push_str("HISTORY DAMAGED: a server starts with all its data, but `kevy restore` cannot reach some earlier times\n");
+            return Ok((text, wants_repair));
+        }
     }
     if inspection.is_whole() || !wants_repair {
         text.push_str(report::verdict(&inspection, wants_repair));

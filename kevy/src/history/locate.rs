@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use super::source::{Source, show_ranges};
-use super::time::{now, show};
+use super::time::{LATEST, now, show};
 use crate::transfer::Progress;
 use kevy_log::history::{Cut, Moment, State, Timeline, restore};
 use kevy_log::{Opener, at_once};
@@ -63,14 +63,45 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
     Ok((located, show_ranges(ranges)))
 }
 
-pub(super) fn at_time(sources: Vec<Source>, time: u64) -> Outcome<Vec<Located>> {
+/// The last time that any source covers.
+fn latest(sources: &mut [Source]) -> u64 {
+    let end_of = |source: &mut Source| match source.bounds().1 {
+        0 | u64::MAX => {
+            let timeline = at_once(Timeline::scan(
+                &mut source.files,
+                &source.listing,
+                None,
+                None,
+            ));
+            timeline
+                .ranges
+                .last()
+                .map_or(0, |&(_, end)| if end == u64::MAX { now() } else { end })
+        }
+        end => end,
+    };
+    sources.iter_mut().map(end_of).max().unwrap_or(0)
+}
+
+pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Located>> {
+    if time == LATEST {
+        time = latest(&mut sources);
+        eprintln!("kevy: restoring the keys of {}", show(time));
+    }
     match covering(sources, time)? {
         (located, ranges) if located.is_empty() => Err(format!(
             "{} is not in the history, which covers {ranges}",
             show(time)
         )
         .into()),
-        (located, _) => Ok(located),
+        (located, _) => {
+            if located.iter().all(|source| source.cut.may_be_stale) {
+                eprintln!(
+                    "kevy: warning: the server may have been down or cut off at that time. If another server took writes then, restore from that one"
+                );
+            }
+            Ok(located)
+        }
     }
 }
 

@@ -55,6 +55,7 @@ impl Log {
     fn print(&self) -> Outcome<bool> {
         let (mut out, mut is_whole) = (BufWriter::new(io::stdout().lock()), true);
         let times = self.since.unwrap_or(0)..=self.until.unwrap_or(u64::MAX);
+        let mut has_found = false;
         for mut source in Source::open_all(&self.dir)? {
             if (1..*times.start()).contains(&source.bounds().1) {
                 continue;
@@ -64,6 +65,7 @@ impl Log {
                 if times.contains(&time) {
                     requests.for_each(|effect| {
                         if written.is_ok() && self.selects(effect) {
+                            has_found = true;
                             written = self.write(
                                 &mut out,
                                 time,
@@ -84,6 +86,11 @@ impl Log {
             written.and_then(|()| out.flush())?;
             source.warn_of_faults(&timeline);
             is_whole &= timeline.faults.is_empty();
+        }
+        if !has_found {
+            eprintln!(
+                "kevy: no change in the history matches. Commands are logged by their effect, such as INCR as SET"
+            );
         }
         Ok(is_whole)
     }

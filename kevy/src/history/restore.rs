@@ -23,7 +23,7 @@ pub(crate) struct Restore {
     /// A data directory, whose server may be running, or the directory of `kevy backup --follow`. It is only read
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Take all that was logged up to this time: RFC 3339, Unix seconds, or an age such as '10m ago'
+    /// Take all that was logged up to this time: RFC 3339, Unix seconds, an age such as '10m ago', or 'latest'
     #[arg(long, value_name = "TIME", group = "moment", value_parser = parse_time)]
     until: Option<u64>,
     /// Take all that was logged before this position, as `kevy log` prints it
@@ -73,6 +73,22 @@ impl Restore {
         self.dir.is_none() && self.output() == Path::new(STANDARD_STREAM)
     }
 
+    /// A copy that was set aside has taken the history before it along.
+    fn name_copies(&self) {
+        for entry in self.from.read_dir().into_iter().flatten().flatten() {
+            if entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(kevy_log::ASIDE_PREFIX)
+            {
+                eprintln!(
+                    "kevy: for earlier times, try --from {}",
+                    entry.path().display()
+                );
+            }
+        }
+    }
+
     fn restore(&self) -> Outcome<String> {
         let (output, opener) = (self.output(), Import::opener());
         if self.dir.is_some() {
@@ -83,7 +99,8 @@ impl Restore {
         let sources = Source::open_all(&self.from)?;
         let located = match &self.before {
             Some(position) => locate::before_position(sources, position)?,
-            None => locate::at_time(sources, self.until.unwrap_or_default())?,
+            None => locate::at_time(sources, self.until.unwrap_or_default())
+                .inspect_err(|_| self.name_copies())?,
         };
         let (mut contents, mut expired, now) = (
             Contents {

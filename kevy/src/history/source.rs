@@ -100,7 +100,7 @@ impl Source {
     }
 
     pub(super) fn warn_of_faults(&self, timeline: &Timeline) {
-        for fault in &timeline.faults {
+        for fault in timeline.faults.iter().chain(&timeline.torn_tail) {
             eprintln!("kevy: warning: {}", self.files.describe(fault));
         }
     }

@@ -2,6 +2,9 @@
 
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
+/// Stands for the end of the history.
+pub(super) const LATEST: u64 = u64::MAX;
+
 pub(super) fn now() -> u64 {
     Timestamp::now().as_millisecond().max(0) as u64
 }
@@ -27,6 +30,9 @@ pub(crate) fn parse_duration(text: &str) -> Result<u64, &'static str> {
 }
 
 pub(super) fn parse_time(text: &str) -> Result<u64, &'static str> {
+    if text == "latest" {
+        return Ok(LATEST);
+    }
     let time = if text.ends_with("ago") {
         duration(text).and_then(|ago| Timestamp::now().checked_add(ago).ok())
     } else if text
@@ -41,7 +47,7 @@ pub(super) fn parse_time(text: &str) -> Result<u64, &'static str> {
         text.parse().ok()
     };
     let millis = time.and_then(|time: Timestamp| u64::try_from(time.as_millisecond()).ok());
-    millis.ok_or("give a time with its zone (2030-01-31T14:05:00Z), Unix seconds (1896098700), or an age such as '10m ago'")
+    millis.ok_or("give a time with its zone (2030-01-31T14:05:00Z), Unix seconds (1896098700), an age such as '10m ago', or 'latest'")
 }
 
 #[cfg(test)]

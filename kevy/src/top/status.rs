@@ -90,6 +90,7 @@ fn text(report: &Report) -> String {
             report.scopes.iter().map(cells).collect(),
         ));
     }
+    lines.extend(histories(report));
     for (setting, values) in &report.differences {
         let values: Vec<_> = values
             .iter()
@@ -110,6 +111,19 @@ fn text(report: &Report) -> String {
     lines.join("\n")
 }
 
+/// A paragraph that says how far back each server can be restored.
+fn histories(report: &Report) -> Vec<String> {
+    let lines = report.servers.iter().filter_map(|server| {
+        let name = server.name.as_ref().unwrap_or(&server.address);
+        let seconds = server.history_oldest_time.filter(|seconds| *seconds > 0)?;
+        let time = crate::history::show(seconds.saturating_mul(1000));
+        Some(format!("The history of {name} goes back to {time}"))
+    });
+    let mut lines: Vec<_> = lines.collect();
+    lines.extend((!lines.is_empty()).then(String::new));
+    lines
+}
+
 /// What has happened to the servers' files, and needs no remedy.
 fn notes(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
@@ -121,12 +135,6 @@ fn notes(report: &Report) -> Vec<String> {
     }));
     for server in &report.servers {
         let name = server.name.as_ref().unwrap_or(&server.address);
-        if let Some(seconds @ 1..) = server.history_oldest_time {
-            lines.push(format!(
-                "The history of {name} goes back to {}",
-                crate::history::show(seconds.saturating_mul(1000))
-            ));
-        }
         if let Some(copy) = &server.copy_set_aside {
             lines.push(format!(
                 "A full sync has replaced data of {name}, which kept it in {copy}"

@@ -347,3 +347,66 @@ fn a_backup_removes_tracks_that_are_older_than_it_keeps() {
     );
     assert_eq!(keys(&restored(&backup, &["--until", &now()])), "a");
 }
+
+#[test]
+fn a_backup_fetches_the_times_of_a_primary_that_it_has_missed() {
+    let mut members = Members::start(3, 1, "min_replicas_to_write = 1\n");
+    let (first, parent) = (members.primary(), TempDir::new().unwrap());
+    let backup = parent.path().join("backup");
+    let process = follow(&backup, members.port(first), &[]);
+    members.write(first, "SET a 1");
+    restored(&backup, &["--until", &now()]);
+    drop(process);
+    stop(&mut members, first);
+    let second = members.primary_but(first);
+    members.write(second, "SET b 1");
+    let missed = now();
+    members.start_again(first);
+    members.await_following(first);
+    members.write(
+        second,
+        &format!("FAILOVER TO 127.0.0.1 {}", members.port(first)),
+    );
+    members.write(first, "SET c 1");
+    let _process = follow(&backup, members.port(first), &[]);
+    poll(|| (keys(&restored(&backup, &["--until", &missed])) == "a b").then_some(())).unwrap();
+    let own = restore(
+        members.directory(first),
+        &[
+            "--until",
+            &missed,
+            "--dir",
+            text(&parent.path().join("own")),
+        ],
+    );
+    assert!(own.stderr.contains("may have been down"), "{own:?}");
+}
+
+#[test]
+fn a_backup_that_has_lost_a_segment_begins_a_new_track() {
+    let (server, parent) = (Spec::threads(1).durable().start(), TempDir::new().unwrap());
+    let backup = parent.path().join("backup");
+    server.connect().run("SET a 1");
+    let process = follow(&backup, server.port(), &[]);
+    let (lost, _) = poll(|| files(&backup, "zst").pop_first()).unwrap();
+    drop(process);
+    _ = fs::remove_file(lost.with_extension(""));
+    fs::remove_file(lost).unwrap();
+    let _process = follow(&backup, server.port(), &[]);
+    server.connect().run("SET b 1");
+    assert_eq!(keys(&restored(&backup, &["--until", &now()])), "a b");
+}
+
+#[test]
+fn the_history_ends_where_the_log_was_switched_off() {
+    let server = Spec::threads(2).durable().start();
+    for line in ["SET a 1", "CONFIG SET appendonly no", "SET b 1"] {
+        assert_eq!(server.connect().run(line), Reply::ok());
+    }
+    let refused = restore(server.directory(), &["--until", &now(), "--rdb", "-"]);
+    assert!(refused.stderr.contains("not in the history"), "{refused:?}");
+    assert_eq!(
+        keys(&restored(server.directory(), &["--until", "latest"])),
+        "a"
+    );
+}

@@ -32,6 +32,8 @@ pub(super) struct FrameReader {
     lent: usize,
     /// A crash may have torn the file, or it is being written.
     pub(super) may_be_torn: bool,
+    /// What is wrong with the bytes behind the last frame of such a file.
+    pub(super) tear: Option<FrameFault>,
 }
 
 /// The bytes of a file as they were before any compression.
@@ -180,6 +182,7 @@ impl FrameReader {
             position: header.position,
             lent: SEGMENT_HEADER_BYTES,
             may_be_torn: false,
+            tear: None,
         })
     }
 
@@ -232,6 +235,7 @@ impl FrameReader {
                 || (self.may_be_torn
                     && judge_fault(&self.input.bytes, self.position) == Verdict::TornTail);
             return if is_end {
+                self.tear = (!self.input.bytes.is_empty()).then_some(fault);
                 Ok(None)
             } else {
                 Err(self.fault(LoadReason::Damaged(fault)))

@@ -6,7 +6,7 @@ use super::reader::FrameReader;
 use super::{Form, Listing, Name};
 use crate::pieces::Joiner;
 use crate::{DirectoryFault, Disk, LoadReason};
-use kevy_proto::log::{Entry, Frame, Requests};
+use kevy_proto::log::{Entries, Entry, Frame, FrameFault, Requests};
 
 /// A clock that goes back by no more than so many milliseconds counts as standing still. Threads read it at slightly different times.
 const CLOCK_SLACK_MS: u64 = 1000;
@@ -29,6 +29,8 @@ pub struct Cut {
     pub before: u64,
     /// All that was logged up to this time is included.
     pub time: u64,
+    /// The next thing that the server did was to start or to resync, so another server may have had later writes.
+    pub may_be_stale: bool,
 }
 
 /// Takes the time, the position and the effects of an entry. Returns whether to go on.
@@ -37,12 +39,14 @@ pub type Visit<'a> = dyn FnMut(u64, u64, &Requests<'_>) -> bool + 'a;
 /// What the files cover.
 #[derive(Debug, Default)]
 pub struct Timeline {
-    /// The first and the last time of each unbroken part. That of a data directory ends with `u64::MAX`.
+    /// The first and the last time of each unbroken part. That of a log that is still open ends with `u64::MAX`.
     pub ranges: Vec<(u64, u64)>,
     /// Where the moment lies: more than once if the clock was set back.
     pub cuts: Vec<Cut>,
     /// Each ends a part. The next one begins with the next snapshot.
     pub faults: Vec<DirectoryFault>,
+    /// The log ends with a frame that cannot be read, as a crash may leave it.
+    pub torn_tail: Option<DirectoryFault>,
 }
 
 #[derive(Default)]
@@ -57,6 +61,8 @@ struct Scan {
     clock: Option<u64>,
     joiner: Joiner,
     is_stopped: bool,
+    /// The last frame has closed the log, or is followed by a torn one.
+    has_ended: bool,
 }
 
 impl Timeline {
@@ -98,7 +104,9 @@ impl Timeline {
                 "the log from position {} to {position}",
                 scan.next.1
             )));
-        } else if scan.clock.is_some_and(|last| last < time) {
+        } else if scan.clock.is_some_and(|last| last < time)
+            && !(scan.has_ended && time == u64::MAX)
+        {
             scan.pass(time);
         }
         scan.end_part();
@@ -158,11 +166,25 @@ impl Scan {
             });
             read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
         }
+        self.has_ended |= reader.tear.is_some();
+        // A short frame may only be on its way into the file.
+        let tear = reader.tear.filter(|fault| *fault != FrameFault::Short);
+        self.timeline.torn_tail = tear.map(|fault| reader.fault(LoadReason::Damaged(fault)));
         Ok(())
     }
 
     fn pass_frame(&mut self, frame: &Frame<'_>) {
+        let earlier_cuts = self.timeline.cuts.len();
         self.pass(frame.epoch);
+        // A start logs this entry once, and a closing twice.
+        let entries = || Entries::of(frame.entries).map_while(Result::ok);
+        let settled = entries()
+            .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))
+            .count();
+        self.has_ended = settled == 2;
+        if let Some(cut) = self.timeline.cuts.get_mut(earlier_cuts) {
+            cut.may_be_stale = settled == 1 || matches!(entries().next(), Some(Entry::Position(_)));
+        }
         self.next.1 += frame.len_bytes() as u64;
         if let Some(Moment::Before(position)) = self.moment
             && (frame.position..self.next.1).contains(&position)
@@ -200,6 +222,7 @@ impl Scan {
                 files,
                 before,
                 time,
+                may_be_stale: false,
             }));
     }
 

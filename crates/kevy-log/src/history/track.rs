@@ -177,7 +177,7 @@ impl Track {
         }
     }
 
-    /// Goes on behind the last whole frame. Returns `None` if the track was finished.
+    /// Goes on behind the last whole frame. Returns `None` if the track was finished, or lacks a file.
     ///
     /// # Errors
     /// If the disk fails.
@@ -193,6 +193,10 @@ impl Track {
         else {
             return Ok(None);
         };
+        // Nothing behind a missing file could be restored. A track has its snapshot, and segments from 1 on.
+        if first.is_segment || listing.names.len() as u64 - 1 != name.number {
+            return Ok(None);
+        }
         let mut reader = FrameReader::open(disk, name).await?;
         let mut track = Self::at(
             name,
@@ -203,7 +207,7 @@ impl Track {
             match reader.next(disk).await {
                 Ok(Some(frame)) => {
                     (track.unverified, track.since) =
-                        (Some(identity(&frame)), track.since.or(Some(frame.epoch)))
+                        (Some(identity(&frame)), track.since.or(Some(frame.epoch)));
                 }
                 // The rest is copied again.
                 Ok(None) | Err(DirectoryFault::Load(_)) => break,

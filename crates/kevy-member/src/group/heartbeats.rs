@@ -79,7 +79,7 @@ impl Heartbeats {
                     group.notify_all();
                 }
                 None if peer.since <= now => {
-                    peer.link = Some(links.connect(peer.address.clone(), Role::To, now))
+                    peer.link = Some(links.connect(peer.address.clone(), Role::To, now));
                 }
                 Some(_) | None => {}
             }

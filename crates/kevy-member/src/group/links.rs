@@ -458,7 +458,7 @@ mod tests {
 
     fn carry(links: &mut Links, from: LinkId, to: LinkId) {
         let now = Instant::default();
-        links.drive(&Timing::default(), now);
+        links.drive(Duration::from_secs(5), now);
         let bytes = links.output(from).to_vec();
         links.handle_sent(from, bytes.len());
         links.handle_bytes(to, &bytes, now);

@@ -160,7 +160,7 @@ impl Control {
         let mut tell_all = |message| self.events.push(Event::ToAllShards(message));
         match action {
             Action::Connect(..) | Action::Send(_) | Action::Close(_) => {
-                peers.carry_out(env, action)
+                peers.carry_out(env, action);
             }
             Action::Publish(view) => tell_all(ScopeMessage::View(view)),
             Action::Barrier(number) => tell_all(ScopeMessage::Mark(number)),

@@ -94,7 +94,7 @@ impl Shard {
             _ if is_of_keep_alive(number) => {}
             _ if is_of_inquiry(number) => self.durability.inquiry_not_connected(number),
             Owner::Peers(link) => {
-                _ = self.with_links(|_, _, links| links.fail(link, reason.into()))
+                _ = self.with_links(|_, _, links| links.fail(link, reason.into()));
             }
             Owner::Forwarding => {
                 self.with_forwarding(|links, env| links.not_connected(env, number, reason));
@@ -136,7 +136,7 @@ impl Shard {
             }
             Door::Upstream(number) if link_of_number(number).is_some() => {
                 self.with_links(|peers, env, links| {
-                    peers.connected(env, links, slot, link_of_number(number))
+                    peers.connected(env, links, slot, link_of_number(number));
                 })
             }
             Door::Upstream(number) if is_of_forwarding(number) => {
@@ -200,7 +200,7 @@ impl Shard {
         };
         if self.scopes.is_some() {
             self.with_control(|control, env| {
-                control.member().handle_bytes(link, bytes, env.clock())
+                control.member().handle_bytes(link, bytes, env.clock());
             });
         } else {
             self.with_elector(|elector, cx| elector.take_bytes(cx, link, bytes));

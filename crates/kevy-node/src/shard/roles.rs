@@ -346,7 +346,8 @@ impl Shard {
             return self.refuse_caller(caller, NOT_PRIMARY);
         }
         let target = if self.env.elects() {
-            self.elector().and_then(|elector| elector.best_member())
+            self.elector()
+                .and_then(crate::election::Elector::best_member)
         } else {
             self.replication
                 .as_ref()

@@ -49,7 +49,7 @@ impl Copier {
                 name.clone(),
                 resumed
                     .inspect_err(|fault| {
-                        report(&format!("warning: cannot continue {name}: {fault}"))
+                        report(&format!("warning: cannot continue {name}: {fault}"));
                     })
                     .ok()??,
             ))
@@ -66,7 +66,8 @@ impl Copier {
     pub(super) fn catch_up(&mut self, keep_ms: u64) -> Outcome<()> {
         let head = self.remote.head()?;
         let Some((name, track)) = &mut self.track else {
-            return self.begin_track(head, head.oldest_snapshot);
+            self.begin_track(head, head.oldest_snapshot)?;
+            return self.catch_up(keep_ms);
         };
         let path = self.directory.join(&*name);
         let is_old = parse_name(name).is_some_and(|(since, _)| {

@@ -33,6 +33,8 @@ struct Known {
     group: Option<String>,
     /// Who is asked when the server of the command line does not answer.
     addresses: Vec<String>,
+    /// The primaries up to this epoch have been copied.
+    epoch: u64,
 }
 
 struct Follower<'a> {
@@ -40,6 +42,9 @@ struct Follower<'a> {
     server: &'a Endpoint,
     keep_ms: u64,
     known: Known,
+    /// The epoch of the group, and the last one in which a round has copied all that it wanted.
+    epoch: u64,
+    copied_epoch: u64,
     /// The server that has last said whom to follow.
     informant: Option<(Endpoint, Remote)>,
     /// By the name of their server.
@@ -69,9 +74,13 @@ pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outco
     } else {
         refuse_used(directory, directory)?;
         // A wrong address fails at once. Only a backup that has begun waits for its servers.
-        Remote::connect(server)
-            .and_then(|mut remote| remote.head())
-            .map_err(|error| format!("cannot follow {server}: {error}"))?;
+        if let Err(error) = Remote::connect(server).and_then(|mut remote| remote.head())
+            && !["LOADING", "TRYAGAIN"]
+                .iter()
+                .any(|code| error.to_string().contains(code))
+        {
+            return Err(format!("cannot follow {server}: {error}").into());
+        }
         Known::default()
     };
     let _lock = data_directory::lock(directory)?;
@@ -79,6 +88,8 @@ pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outco
         directory,
         server,
         keep_ms,
+        epoch: known.epoch,
+        copied_epoch: known.epoch,
         known,
         informant: None,
         copiers: BTreeMap::new(),
@@ -112,6 +123,9 @@ impl Follower<'_> {
                 .map_err(|error| format!("cannot copy the log of {server}: {error}").into());
             self.note(name, copied);
         }
+        if wanted.keys().all(|name| !self.faults.contains_key(name)) {
+            self.copied_epoch = self.epoch;
+        }
         if expires {
             copier::remove_expired(self.directory, self.keep_ms)?;
         }
@@ -119,13 +133,12 @@ impl Follower<'_> {
     }
 
     fn copy(&mut self, name: &str, server: &Endpoint) -> Outcome<()> {
-        let mut copier = match self.copiers.remove(name) {
-            Some(copier) => copier,
-            None => {
-                let mut remote = Remote::connect(server)?;
-                self.check_group(&remote.info()?)?;
-                Copier::new(self.directory, name, remote)?
-            }
+        let mut copier = if let Some(copier) = self.copiers.remove(name) {
+            copier
+        } else {
+            let mut remote = Remote::connect(server)?;
+            self.check_group(&remote.info()?)?;
+            Copier::new(self.directory, name, remote)?
         };
         copier.catch_up(self.keep_ms)?;
         self.copiers.insert(name.into(), copier);
@@ -151,6 +164,7 @@ impl Follower<'_> {
 
     fn check_group(&self, info: &Info) -> Outcome<()> {
         match &self.known.group {
+            Some(_) if group_of(info).is_none() => Err("it is starting, or is in no group".into()),
             Some(own) if group_of(info) != Some(own) => Err(format!("it is not of this backup's group {own}. Follow another group into another directory").into()),
             Some(_) | None => Ok(()),
         }
@@ -177,7 +191,7 @@ impl Follower<'_> {
             {
                 Ok(wanted) => return Ok(wanted),
                 Err(error) => {
-                    _ = first_fault.get_or_insert(format!("cannot follow {server}: {error}"))
+                    _ = first_fault.get_or_insert(format!("cannot follow {server}: {error}"));
                 }
             }
         }
@@ -187,14 +201,21 @@ impl Follower<'_> {
     fn ask(&mut self, server: Endpoint, mut remote: Remote) -> Outcome<BTreeMap<String, Endpoint>> {
         let info = remote.info()?;
         self.check_group(&info)?;
-        let wanted = servers_to_follow(&server, &info);
+        // The present primary may have been down during an epoch that this backup has missed. Only the others have its times then.
+        self.epoch = info.number("members_epoch").unwrap_or_default() as u64;
+        let wanted = servers_to_follow(
+            &server,
+            &info,
+            self.epoch > self.copied_epoch.saturating_add(1),
+        );
         if wanted.is_empty() {
-            return Err("it has no primary".into());
+            return Err("it is loading its data, or has no primary".into());
         }
         let known = Known {
             format: FORMAT,
             group: group_of(&info).map(String::from),
             addresses: addresses(&server, &info),
+            epoch: self.copied_epoch,
         };
         if known != self.known {
             FileDisk::new(self.directory).act(
@@ -215,7 +236,11 @@ fn group_of(info: &Info) -> Option<&str> {
 }
 
 /// Outside of a group, a replica's log is as good as its primary's while its link is up.
-fn servers_to_follow(server: &Endpoint, info: &Info) -> BTreeMap<String, Endpoint> {
+fn servers_to_follow(
+    server: &Endpoint,
+    info: &Info,
+    wants_all: bool,
+) -> BTreeMap<String, Endpoint> {
     let members = info.rows("member");
     if members.is_empty() {
         let is_current = !info.is_set("loading") && info.text("master_link_status") != Some("down");
@@ -233,7 +258,7 @@ fn servers_to_follow(server: &Endpoint, info: &Info) -> BTreeMap<String, Endpoin
     {
         return BTreeMap::new();
     }
-    let role = if info.text("scopes").is_some() {
+    let role = if wants_all || info.text("scopes").is_some() {
         "up"
     } else {
         "primary"
