@@ -83,7 +83,7 @@ pub(super) const SCENES: &[Scene] = &[
     Scene { name: "move", bounds: Bounds { handovers: 1, ..within(0, 8) }, writers: "abc", ..SCOPE },
     Scene { name: "interrupted move", links: "ac", bounds: Bounds { handovers: 1, writes: 1, restarts: 1, ..within(1, 8) }, writers: "ac", ..SCOPE },
     Scene { name: "fallback's lost disk", prepare: b_loses_its_disk, bounds: within(1, 6), writers: "a", ..SCOPE },
-    Scene { name: "fallback's repair", prepare: b_is_repaired, bounds: within(0, 10), writers: "a", ..SCOPE },
+    Scene { name: "fallback's repair", prepare: b_is_repaired, bounds: within(0, 10), writers: "ab", ..SCOPE },
     Scene { name: "scope's cold start", prepare: a_starts_late, bounds: within(0, 9), writers: "ab", ..SCOPE },
     Scene { name: "writer's old disk", prepare: a_is_restored, bounds: within(0, 11), writers: "a", ..SCOPE },
     Scene { name: "five with readers", members: 5, prepare: c_and_d_are_ahead, links: "bc bd be", bounds: within(0, 16), writers: "b", ..SCOPE },
