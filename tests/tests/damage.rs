@@ -449,3 +449,13 @@ fn after_a_clean_stop_every_changed_byte_is_damage() {
     assert_eq!(ended.code, Some(1));
     assert!(ended.stderr.contains(SEGMENT), "{}", ended.stderr);
 }
+
+#[test]
+fn every_start_after_a_clean_shutdown_says_so() {
+    let mut server = durable(2).start();
+    for _ in 0..3 {
+        server = durable(2).start_in(server.stop(Signal::TERM).1);
+        let log = server.process().stderr();
+        assert!(log.contains("after_clean_shutdown=true"), "{log}");
+    }
+}

@@ -328,7 +328,9 @@ impl Loader {
         self.check_header(&header)
             .map_err(|text| self.fault(0, LoadReason::Misplaced(text)))?;
         if header.kind == FileKind::Log {
-            self.survey.begin_run(header.run);
+            if self.pass == Pass::Survey {
+                self.survey.begin_run(header.run);
+            }
             self.index.note_segment(header.segment, header.position);
             self.run = header.run;
             self.position = Some(header.position);
