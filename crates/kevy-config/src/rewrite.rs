@@ -275,6 +275,9 @@ mod tests {
             ("bind", "127.0.0.1 -::1"),
             ("adaptive-shards", "no"),
             ("pin-shards", "no"),
+            ("assumed-cores", "16"),
+            ("history-seconds", "60"),
+            ("history-max-size", "5mb"),
         ];
         for text in [
             "hz 5\n",
