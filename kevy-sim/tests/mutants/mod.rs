@@ -24,7 +24,7 @@ const HINTS: &[(&str, u64)] = &[
     ("late-sync", 29),
     ("lease-from-arrival", 28),
     ("lease-from-arrival", 257),
-    ("no-checkpoint", 569),
+    ("no-checkpoint", 215),
     ("no-keep-alives", 79),
     ("quorum-of-setting", 76),
     ("refused-unknown", 11),

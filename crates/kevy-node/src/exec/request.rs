@@ -349,7 +349,7 @@ impl Shard {
             Handler::Node(command) => {
                 self.execute_on_node(session, command.run, args);
                 // Only the subcommands of `CLIENT` do not use up `CLIENT CACHING`.
-                if !args.at(0).eq_ignore_ascii_case(b"client") {
+                if session.tracking.is_some() && !args.at(0).eq_ignore_ascii_case(b"client") {
                     session.forget_caching();
                 }
             }

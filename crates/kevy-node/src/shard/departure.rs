@@ -185,7 +185,7 @@ impl Shard {
         }
         let succession = self
             .elector()
-            .map_or(Succession::Impossible, crate::election::Elector::succession);
+            .map_or(Succession::Impossible, Elector::succession);
         match succession {
             Succession::Possible
                 if is_behind && self.env.now().monotonic < began + STRAGGLER_WAIT => {}

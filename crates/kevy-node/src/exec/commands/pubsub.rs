@@ -279,8 +279,9 @@ fn publish(
     reply: &mut BytesMut,
     sharded: bool,
 ) -> Answered {
-    let count = shard.clients.publish(args.at(1), args.at(2), sharded);
-    shard.clients.relay(args.at(1), args.at(2), sharded, false);
+    let (channel, message) = (args.at(1), args.at(2));
+    let count = shard.clients.publish(channel, message, sharded);
+    shard.clients.relay(channel, message, sharded, false);
     shard.stores.publish_to_redis(args);
     Encoder::new(reply, session.client.version).length(count);
     Ok(Outcome::Replied)
