@@ -69,7 +69,7 @@ impl Node {
     fn write(&mut self, time: u64, keys: &str) {
         for effect in sets(keys).iter() {
             self.journal.append(NOW, time * 1000, |out| {
-                push_effects(out, [effect].into_iter())
+                push_effects(out, [effect].into_iter());
             });
         }
         self.drain();
