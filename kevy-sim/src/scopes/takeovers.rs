@@ -15,6 +15,8 @@ use std::time::Duration;
 pub(super) struct Takeovers {
     /// For each stream, the offsets at which it has ended, and the last time that it did.
     streams: BTreeMap<u64, BTreeMap<u64, Duration>>,
+    /// For each earlier stream, when the next one began.
+    superseded: BTreeMap<u64, Duration>,
     /// Who has begun the last stream.
     writer: Option<usize>,
     /// Where that stream ends.
@@ -61,10 +63,14 @@ impl Takeovers {
     /// The stream of a writer ends here. Returns whether that is the beginning of a take-over.
     pub(super) fn wrote(&mut self, member: usize, end: StreamPosition, now: Duration) -> bool {
         let is_new = !self.streams.contains_key(&end.stream);
+        self.superseded
+            .extend(self.end.filter(|_| is_new).map(|last| (last.stream, now)));
+        // A deposed writer goes on reporting its stream, which lacks the writes of its successor.
+        let complete_until = self.superseded.get(&end.stream).copied().unwrap_or(now);
         self.streams
             .entry(end.stream)
             .or_default()
-            .insert(end.offset, now);
+            .insert(end.offset, complete_until);
         if is_new || self.end.is_some_and(|last| last.stream == end.stream) {
             self.end = Some(end);
         }
