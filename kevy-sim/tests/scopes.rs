@@ -46,6 +46,8 @@ fn scopes_that_do_wrong_are_found() {
     let mutants = mutations().filter(|mutant| {
         !EDIT_MUTATIONS.contains(mutant) && !kevy_sim::mishaps::SCOPE_MUTATIONS.contains(mutant)
     });
+    // A stale member starts while its writer is down in the mishaps, whose sweep catches this one.
+    let mutants = mutants.filter(|(_, name)| *name != "take-over-stale");
     let mutants = mutants.map(|(scope_mutation, name)| {
         let run = Run {
             scope_mutation,
