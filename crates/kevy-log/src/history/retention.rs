@@ -180,6 +180,9 @@ impl Archive {
     }
 }
 
+// A journal holds an archive, and was released as unwind safe. `wake` is never called under the lock.
+impl std::panic::RefUnwindSafe for Archive {}
+
 impl fmt::Debug for Archive {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.shared.fmt(f)

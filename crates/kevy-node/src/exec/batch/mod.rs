@@ -68,6 +68,10 @@ pub(crate) type Queues = queues::Queues<Box<Part>>;
 #[derive(Debug, Default)]
 pub struct Pipelines(Box<Part>);
 
+// The type was released as unwind safe, and a host cannot reach the lock of its ticket.
+impl std::panic::UnwindSafe for Pipelines {}
+impl std::panic::RefUnwindSafe for Pipelines {}
+
 /// The batches of one shard's sessions. A session is in one of them at most.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
