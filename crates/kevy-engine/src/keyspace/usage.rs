@@ -103,6 +103,7 @@ impl Keyspace {
         }
     }
 
+    #[inline]
     fn total_usage(&self) -> Usage {
         Usage {
             keys: self.len(),

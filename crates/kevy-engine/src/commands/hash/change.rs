@@ -28,6 +28,12 @@ fn set_pairs(cx: &mut Context<'_>, args: Args<'_>) -> Result<usize, ErrorReply> 
     }
     let (key, pairs) = (args.at(1), args.skip(2));
     let added = edit_or_create(cx, key, |hash, now_ms, limits| {
+        // `Hash::set` chooses the encoding for a single pair by itself.
+        if pairs.len() == 2 {
+            return hash
+                .set(lasting(pairs.at(0), pairs.at(1)), now_ms, limits)
+                .into();
+        }
         hash.fit(pairs.iter(), limits);
         let names = (0..pairs.len()).step_by(2);
         names
