@@ -1,9 +1,10 @@
-//! The engine's unsafe code: compact boxes, and the processor's prefetch instruction.
+//! The engine's unsafe code: compact boxes, and the processor's prefetch and vector instructions.
 
 #![expect(unsafe_code, reason = "safe Rust has neither")]
 
 mod compact;
 mod thin;
+mod vectors;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,6 +14,7 @@ use core::marker::PhantomData;
 use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 pub(crate) use thin::{ShortBytes, Thin};
+pub(crate) use vectors::with_wide_vectors;
 
 /// The length of a [`TaggedBox`] that holds no bytes, but a value.
 const VALUE: u64 = (1 << LENGTH_BITS) - 1;
@@ -178,7 +180,7 @@ pub(crate) fn prefetch_both_ends<T>(place: &T) {
 }
 
 #[inline]
-fn prefetch_address(place: *const u8) {
+pub(crate) fn prefetch_address(place: *const u8) {
     #[cfg(target_arch = "x86_64")]
     // SAFETY: every x86-64 processor has the instruction, and it has no effect that a program can see.
     unsafe {

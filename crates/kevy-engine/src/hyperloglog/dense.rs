@@ -1,6 +1,12 @@
 //! Dense registers: six bits each, the lowest bits of a byte first.
 
+#![expect(
+    clippy::inline_always,
+    reason = "only inlined code gets the wide vectors"
+)]
+
 use super::{HEAD_BYTES, Observation, REGISTERS};
+use crate::raw::with_wide_vectors;
 use alloc::{vec, vec::Vec};
 
 /// Bits of a register.
@@ -36,6 +42,14 @@ pub(super) fn raise(registers: &mut [u8], observation: Observation) -> bool {
 ///
 /// Each step is a loop without branches over a block, which the compiler turns into vector instructions.
 pub(super) fn merge_into(counts: &mut [u8], registers: &[u8]) {
+    with_wide_vectors(
+        #[inline(always)]
+        || merge_blocks(counts, registers),
+    );
+}
+
+#[inline(always)]
+fn merge_blocks(counts: &mut [u8], registers: &[u8]) {
     const WORDS: usize = 64;
     let blocks = registers.as_chunks::<{ WORDS * BITS }>().0;
     for (counts, block) in counts
@@ -93,7 +107,7 @@ pub(crate) struct DenseUnion {
 }
 
 /// A multiple of three, and of the width of any vector.
-const BLOCK: usize = 192;
+const BLOCK: usize = 96;
 
 const fn repeat(masks: [u8; 3]) -> [u8; BLOCK] {
     let (mut all, mut at) = ([0; BLOCK], 0);
@@ -114,22 +128,31 @@ impl DenseUnion {
 
     /// Adds a dense `HyperLogLog`, with its head.
     pub(crate) fn add(&mut self, bytes: &[u8]) {
+        with_wide_vectors(
+            #[inline(always)]
+            || self.add_blocks(bytes),
+        );
+    }
+
+    #[inline(always)]
+    fn add_blocks(&mut self, bytes: &[u8]) {
         const OUTER: [u8; BLOCK] = repeat([MAX, 0, MAX << 2]);
-        const INNER: [u8; BLOCK] = repeat([0, MAX << 2, MAX]);
+        const LOW: [u8; BLOCK] = repeat([0, 0x0c, 0x0f]);
+        const HIGH: [u8; BLOCK] = repeat([0, 0xf0, 0x30]);
         // Each byte is joined with the one before. For the first that is a byte of the head, which the mask removes.
         let [blocks, before] =
             [HEAD_BYTES, HEAD_BYTES - 1].map(|start| bytes[start..].as_chunks::<BLOCK>().0);
-        for (outer, block) in self.outer.as_chunks_mut::<BLOCK>().0.iter_mut().zip(blocks) {
-            raise_block(outer, |at| block[at] & OUTER[at]);
-        }
-        for (inner, (block, before)) in self
-            .inner
-            .as_chunks_mut::<BLOCK>()
-            .0
-            .iter_mut()
-            .zip(blocks.iter().zip(before))
+        let [outer, inner] =
+            [&mut self.outer, &mut self.inner].map(|half| half.as_chunks_mut::<BLOCK>().0);
+        for ((outer, inner), (block, before)) in
+            outer.iter_mut().zip(inner).zip(blocks.iter().zip(before))
         {
-            raise_block(inner, |at| (before[at] >> 4 | block[at] << 4) & INNER[at]);
+            // The copies show the compiler that no store changes the input.
+            let (block, before) = (*block, *before);
+            raise_block(outer, |at| block[at] & OUTER[at]);
+            raise_block(inner, |at| {
+                before[at] >> 4 & LOW[at] | block[at] << 4 & HIGH[at]
+            });
         }
     }
 
@@ -147,7 +170,7 @@ impl DenseUnion {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn raise_block(block: &mut [u8; BLOCK], other: impl Fn(usize) -> u8) {
     for (at, byte) in block.iter_mut().enumerate() {
         *byte = (*byte).max(other(at));
