@@ -5,6 +5,13 @@
 /// A double argument, as strictly as Redis takes scores and coordinates: no spaces, not empty, no number that is too large
 /// or, though not zero, too small.
 pub fn parse(text: &[u8]) -> Option<f64> {
+    // Most scores are counts or times. A double holds any number of 15 digits exactly.
+    if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
+        return Some(
+            text.iter()
+                .fold(0, |number, digit| number * 10 + i64::from(digit - b'0')) as f64,
+        );
+    }
     let (negative, magnitude) = split_sign(text);
     let number = if is_hexadecimal(magnitude) {
         hexadecimal(magnitude)?

@@ -174,6 +174,12 @@ impl<E: Keyed> SegmentedTable<E> {
         self.segments[self.segment_of(hash) as usize].prefetch_slot(hash);
     }
 
+    /// Prefetches the place that a new entry with `hash` would get.
+    pub(crate) fn prefetch_vacancy(&self, hash: u64) {
+        let entries = self.segments[self.segment_of(hash) as usize].entries();
+        crate::raw::prefetch_address(entries.as_ptr_range().end.cast());
+    }
+
     /// The entry at `place`.
     #[inline]
     pub(crate) fn get(&self, place: Place) -> Option<&E> {

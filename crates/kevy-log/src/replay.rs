@@ -8,7 +8,7 @@ use kevy_engine::{Command, Context, Effects, Keyspace};
 use kevy_proto::log::{Requests, SCOPED, derived_request, is_label, split_effect};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::time::Now;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 /// The engine's commands by name. The engine has no standard library, and so no lazy static of its own.
 #[doc(hidden)]
@@ -41,10 +41,31 @@ impl<'a> Effect<'a> {
             database,
             command: match args.at(0) {
                 SCOPED => SCOPED_EFFECT,
-                _ => COMMANDS.find(args)?,
+                _ => find_command(args)?,
             },
             args,
         })
+    }
+}
+
+/// Most effects of a snapshot or a log have one of a few names, and these are found without hashing.
+fn find_command(args: Args<'_>) -> Result<&'static Command, ErrorReply> {
+    static FREQUENT: [OnceLock<&'static Command>; 7] = [const { OnceLock::new() }; 7];
+    let cached = &FREQUENT[match args.at(0) {
+        b"SET" => 0,
+        b"DEL" => 1,
+        b"HSET" => 2,
+        b"SADD" => 3,
+        b"ZADD" => 4,
+        b"RPUSH" => 5,
+        b"PEXPIREAT" => 6,
+        _ => return COMMANDS.find(args),
+    }];
+    match cached.get() {
+        Some(command) if command.accepts(args.len()) => Ok(command),
+        Some(_) | None => COMMANDS
+            .find(args)
+            .inspect(|command| _ = cached.set(command)),
     }
 }
 

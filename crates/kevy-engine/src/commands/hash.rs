@@ -102,18 +102,22 @@ fn edit_or_create<R>(
     // A hash whose last field has expired goes with its deadline, as it does for whoever applies the `HDEL`. The second round
     // creates a new one.
     loop {
-        let mut expired = Vec::new();
+        let mut expired = None;
         let attempt = |hash: &mut Hash, limits: &EncodingLimits| {
-            expired = hash.remove_due(now_ms, LAZY_REMOVALS);
-            if !expired.is_empty() && hash.is_vacant() {
-                return Err(change);
+            if hash.has_due(now_ms) {
+                expired = Some(hash.remove_due(now_ms, LAZY_REMOVALS));
+                if hash.is_vacant() {
+                    return Err(change);
+                }
             }
             Ok(change(hash, now_ms, limits))
         };
         let result = cx
             .keyspace
             .edit_or_create(key, cx.now, cx.effects, attempt)?;
-        cx.keyspace.note_expired_fields(key, &expired, cx.effects);
+        if let Some(expired) = expired {
+            cx.keyspace.note_expired_fields(key, &expired, cx.effects);
+        }
         match result {
             Ok(result) => return Ok(result),
             Err(unused) => change = unused,

@@ -26,7 +26,7 @@ const CLOCK_SHIFT: u32 = 8;
 const LONG_KEY_BYTES: usize = 31;
 /// Bytes of a deadline.
 const DEADLINE_BYTES: usize = 8;
-const CACHE_LINE_BYTES: usize = 64;
+pub(super) const CACHE_LINE_BYTES: usize = 64;
 
 /// A string value, its key and what belongs to both.
 #[derive(Clone, Debug)]

@@ -295,6 +295,14 @@ impl Entry {
 
     /// Emits the effects that rebuild this entry, whatever its key held before.
     pub fn emit_effects(&self, effects: &mut Effects) {
+        if self.string().is_err() {
+            effects.emit(&[b"DEL", self.key()]);
+        }
+        self.emit_creation(effects);
+    }
+
+    /// Emits the effects that rebuild this entry where its key does not exist.
+    pub(super) fn emit_creation(&self, effects: &mut Effects) {
         let mut digits = itoa::Buffer::new();
         let deadline = self.deadline_ms().map(|at| digits.format(at).as_bytes());
         match self.string() {
@@ -310,7 +318,6 @@ impl Entry {
 
     fn emit_collection(&self, effects: &mut Effects, deadline: Option<&[u8]>) {
         let Self::Object(object) = self else { return };
-        effects.emit(&[b"DEL", object.key()]);
         on_collection!(ValueRef: object.contents(), _bytes => {}, found => found.emit_rebuild(object.key(), effects));
         if let Some(at) = deadline {
             effects.emit(&[b"PEXPIREAT", object.key(), at]);

@@ -80,6 +80,32 @@ impl Frontier {
         }
     }
 
+    /// Passes a whole segment in the order of its keys, if the walk is at its start and `fits` accepts it. Returns whether it did.
+    /// Similar keys have similar values, which compress better and load faster side by side.
+    pub(super) fn advance_sorted(
+        &mut self,
+        table: &SegmentedTable<Entry>,
+        fits: impl FnOnce(&[Entry]) -> bool,
+        mut write: impl FnMut(&Entry),
+    ) -> bool {
+        let segment = (!self.is_at_end()).then(|| table.segment_beginning_at(self.next));
+        let Some((entries, next)) = segment.flatten().filter(|(entries, _)| fits(entries)) else {
+            return false;
+        };
+        let mut sorted: Vec<_> = entries
+            .iter()
+            .map(|entry| (sort_key(entry.key()), entry))
+            .collect();
+        sorted.sort_unstable_by_key(|(prefix, _)| *prefix);
+        for (_, entry) in sorted {
+            if self.skipped.len() == 0 || self.skipped.remove_by_key(entry.key()).is_none() {
+                write(entry);
+            }
+        }
+        self.next = next;
+        true
+    }
+
     /// `entries` are all those before position `next`.
     fn pass(
         &mut self,
@@ -104,6 +130,14 @@ impl Frontier {
         debug_assert!(next > self.next, "a walk only moves forward");
         self.next = next;
     }
+}
+
+/// The first 16 bytes of a key, as a number that sorts as they do.
+fn sort_key(key: &[u8]) -> u128 {
+    let mut prefix = [0; 16];
+    let length = key.len().min(prefix.len());
+    prefix[..length].copy_from_slice(&key[..length]);
+    u128::from_be_bytes(prefix)
 }
 
 #[doc(hidden)]

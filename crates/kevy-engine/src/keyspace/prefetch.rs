@@ -9,6 +9,46 @@ use crate::raw::prefetch;
 use crate::segmented::Place;
 use kevy_proto::time::Now;
 
+/// A walk prefetches the key of an entry this many entries before its value, and the value as many before its use.
+const ENTRIES_AHEAD: usize = 6;
+/// The processor prefetches the rest of a longer value by itself.
+const VALUE_BYTES: usize = 512;
+
+/// Iterates over `entries`, and prefetches the keys and values of later ones.
+pub(super) fn with_values(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
+    entries.iter().enumerate().map(|(at, entry)| {
+        if let Some(later) = entries.get(at + 2 * ENTRIES_AHEAD) {
+            crate::segmented::Keyed::prefetch_key(later);
+        }
+        let bytes = entries
+            .get(at + ENTRIES_AHEAD)
+            .and_then(flat_bytes)
+            .unwrap_or_default();
+        let bytes = &bytes[..bytes.len().min(VALUE_BYTES)];
+        bytes
+            .iter()
+            .step_by(super::blob::CACHE_LINE_BYTES)
+            .chain(bytes.last())
+            .for_each(prefetch);
+        entry
+    })
+}
+
+/// The bytes of a string, a small hash or a small sorted set.
+fn flat_bytes(entry: &Entry) -> Option<&[u8]> {
+    match entry {
+        Entry::String(blob) => Some(blob.value()),
+        Entry::Object(object) => (object
+            .collection()
+            .and_then(crate::value::Hash::packed_bytes))
+        .or_else(|| {
+            object
+                .collection()
+                .and_then(crate::value::SortedSet::packed_bytes)
+        }),
+    }
+}
+
 /// A key on its way into the cache. It is only a hint, and the keyspace must not change between the steps.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +76,13 @@ impl Keyspace {
         let hints = &mut all[..count];
         hints.iter().for_each(|key| self.prefetch_slot(key));
         hints.iter_mut().for_each(|key| self.prefetch_entry(key));
-        hints.iter().for_each(|key| self.prefetch_bytes(key));
+        for key in hints {
+            if self.table.get(key.place).is_some() {
+                self.prefetch_bytes(key);
+            } else {
+                self.table.prefetch_vacancy(key.hash);
+            }
+        }
     }
 
     /// The first step: prefetches the key's segment.

@@ -9,7 +9,7 @@ use super::frontier::Frontier;
 use super::transfer::PIECE_FACTOR;
 use super::{AccessReader, Entry, Keyspace, Transfer, TransferProgress};
 use crate::Effects;
-use crate::segmented::Place;
+use crate::segmented::{Place, SegmentedTable};
 use crate::value::stream::times;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -23,6 +23,8 @@ const ENTRIES_PER_PIECE: usize = 64;
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
 const SEGMENT_STEP_BYTES: usize = 64 * 1024;
+/// A segment of small values that takes no more memory than this is written in one step.
+const WHOLE_SEGMENT_BYTES: usize = 128 * 1024;
 
 /// A snapshot being taken.
 #[derive(Debug)]
@@ -144,6 +146,9 @@ impl Keyspace {
 
     fn walk(&mut self, snapshot: &mut Snapshot, count: usize) {
         let by_segment = self.table.len() >= MANY_KEYS && SEGMENT_COUNTS.contains(&count);
+        if by_segment && snapshot.write_segment(&self.table) {
+            return;
+        }
         let (mut large, mut passed, mut bytes) = (Vec::new(), 0, 0);
         let write = |entry: &Entry| {
             if entry.memory_bytes() < snapshot.large_value_bytes {
@@ -322,6 +327,24 @@ impl Snapshot {
 
     fn has_unfinished(&self) -> bool {
         !self.unfinished.is_empty() || !self.removed.is_empty()
+    }
+
+    /// Writes the next segment whole, unless that would take long. Returns whether it did.
+    fn write_segment(&mut self, table: &SegmentedTable<Entry>) -> bool {
+        let fits = |entries: &[Entry]| {
+            let mut total_bytes = 0;
+            super::prefetch::with_values(entries)
+                .map(Entry::memory_bytes)
+                .all(|bytes| {
+                    total_bytes += bytes;
+                    bytes < self.large_value_bytes && total_bytes <= WHOLE_SEGMENT_BYTES
+                })
+        };
+        self.frontier.advance_sorted(table, fits, |entry| {
+            entry.emit_creation(&mut self.effects);
+            self.extras.emit(entry, entry.key(), &mut self.effects);
+            self.entries += 1;
+        })
     }
 
     /// Writes an entry unless it is large; says whether it did.

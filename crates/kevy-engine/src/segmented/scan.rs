@@ -51,6 +51,11 @@ impl<E: Keyed> SegmentedTable<E> {
         (here, after)
     }
 
+    /// The entries of the segment that begins at position `from`, if one does, and the position after it.
+    pub(crate) fn segment_beginning_at(&self, from: u64) -> Option<(&[E], u64)> {
+        (from == 0 || self.segment_at(from - 1).1 == from).then(|| self.segment_at(from))
+    }
+
     /// The hashes of the entries within a range of positions that `selects` accepts.
     pub(crate) fn hashes_within(
         &self,

@@ -98,6 +98,36 @@ impl Hash {
         is_new || hidden
     }
 
+    /// Gives a new hash all `fields` in one allocation, if they fit and their names differ. Returns whether it did.
+    pub(crate) fn fill<'a>(
+        &mut self,
+        fields: impl ExactSizeIterator<Item = Field<'a>>,
+        limits: &EncodingLimits,
+    ) -> bool {
+        if !self.packed_bytes().is_some_and(<[u8]>::is_empty)
+            || fields.len() > limits.hash_max_listpack_entries
+        {
+            return false;
+        }
+        let fields: Vec<_> = fields.collect();
+        let is_short = |field: &Field<'_>| {
+            field.name.len().max(field.value.len()) <= limits.hash_max_listpack_value
+        };
+        let fits = fields.iter().all(is_short) && super::are_distinct(&fields, |field| field.name);
+        if fits {
+            self.0 = Form::Packed(Packed::from_distinct(&fields));
+        }
+        fits
+    }
+
+    /// The one allocation of a small value.
+    pub(crate) fn packed_bytes(&self) -> Option<&[u8]> {
+        let Form::Packed(packed) = &self.0 else {
+            return None;
+        };
+        Some(packed.bytes())
+    }
+
     /// Gives the hash the large encoding if any of `strings` is too long for a small one.
     #[inline]
     pub fn fit<'a>(
@@ -233,7 +263,7 @@ impl Hash {
     }
 
     /// Whether any field's time has come.
-    fn has_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn has_due(&self, now_ms: i64) -> bool {
         self.next_deadline().is_some_and(|first| now_ms > first)
     }
 
@@ -329,7 +359,7 @@ fn emit_fields<'a, I: Iterator<Item = Field<'a>>>(
     fields: impl Fn() -> I,
     effects: &mut Effects,
 ) {
-    let mut request: Vec<&[u8]> = Vec::new();
+    let mut request: Vec<&[u8]> = Vec::with_capacity(32);
     let mut bytes = 0;
     for field in fields() {
         if request.is_empty() {

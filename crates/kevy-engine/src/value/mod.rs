@@ -139,3 +139,19 @@ impl Default for EncodingLimits {
         }
     }
 }
+
+/// Whether the names of a small collection's `elements` all differ.
+fn are_distinct<'a, T>(elements: &[T], name_of: impl Fn(&T) -> &'a [u8]) -> bool {
+    // A name is compared with the earlier ones only if one of these has set its bit.
+    let mut seen = [0_u64; 16];
+    elements.iter().map(&name_of).enumerate().all(|(at, name)| {
+        let hash = core::hash::BuildHasher::hash_one(&foldhash::fast::FixedState::default(), name);
+        let (word, bit) = (&mut seen[(hash >> 60) as usize], 1 << (hash % 64));
+        let is_new = *word & bit == 0
+            || elements[..at]
+                .iter()
+                .all(|earlier| name_of(earlier) != name);
+        *word |= bit;
+        is_new
+    })
+}

@@ -285,3 +285,37 @@ fn a_staged_move_gives_a_log_the_changed_value_in_the_other_database() {
         assert_eq!(keyspace.database_len(), 1);
     }
 }
+
+#[test]
+fn a_snapshot_holds_many_small_values_as_they_were_while_they_change() {
+    const KEYS: u64 = 9000;
+    let add = |keyspace: &mut Keyspace, key: u64, number| {
+        let kind = TYPES[key as usize % TYPES.len()];
+        run_into(
+            keyspace,
+            &mut Effects::off(),
+            &addition(kind, &format!("key:{key}"), number),
+        );
+    };
+    // Segments split under the walk in one run, and merge in the other.
+    for removes in [false, true] {
+        let (mut keyspace, mut restored, mut rng) = (empty(), empty(), Rng::from_seed(1));
+        (0..KEYS).for_each(|key| add(&mut keyspace, key, 0));
+        let (expected, mut progress) = (state(&keyspace), SnapshotProgress::Running);
+        keyspace.begin_snapshot();
+        while progress == SnapshotProgress::Running {
+            for number in 1..500 {
+                if removes {
+                    keyspace.delete(format!("key:{}", rng.below(KEYS)).as_bytes());
+                } else {
+                    add(&mut keyspace, rng.below(3 * KEYS), number);
+                }
+            }
+            let mut effects = Effects::on();
+            progress = keyspace.advance_snapshot(64, &mut effects);
+            replay(&mut restored, &effects);
+        }
+        assert_eq!(progress, SnapshotProgress::Complete(KEYS));
+        assert!(state(&restored) == expected);
+    }
+}

@@ -34,10 +34,13 @@ fn set_pairs(cx: &mut Context<'_>, args: Args<'_>) -> Result<usize, ErrorReply> 
                 .set(lasting(pairs.at(0), pairs.at(1)), now_ms, limits)
                 .into();
         }
+        let fields = (0..pairs.len() / 2).map(|at| lasting(pairs.at(2 * at), pairs.at(2 * at + 1)));
+        if hash.fill(fields.clone(), limits) {
+            return fields.len();
+        }
         hash.fit(pairs.iter(), limits);
-        let names = (0..pairs.len()).step_by(2);
-        names
-            .filter(|&at| hash.set(lasting(pairs.at(at), pairs.at(at + 1)), now_ms, limits))
+        fields
+            .filter(|field| hash.set(*field, now_ms, limits))
             .count()
     })?;
     cx.effects.emit_with_tail(&[b"HSET", key], pairs.iter());

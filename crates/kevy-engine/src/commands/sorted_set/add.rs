@@ -154,12 +154,14 @@ fn add_parsed(cx: &mut Context<'_>, args: Args<'_>, options: Options) -> Result<
         return Err(ErrorReply::Syntax);
     }
     options.check(pairs.len() / 2)?;
-    let scores = pairs.iter().step_by(2);
-    let scores: Result<Vec<f64>, ErrorReply> = scores
-        .map(|text| double::parse(text).ok_or(ErrorReply::NotFloat))
-        .collect();
-    let members = pairs.iter().skip(1).step_by(2);
-    add(cx, args.at(1), options, members.zip(scores?))
+    let mut elements = Vec::with_capacity(pairs.len() / 2);
+    for at in (0..pairs.len()).step_by(2) {
+        elements.push((
+            pairs.at(at + 1),
+            double::parse(pairs.at(at)).ok_or(ErrorReply::NotFloat)?,
+        ));
+    }
+    add(cx, args.at(1), options, elements.into_iter())
 }
 
 /// Gives members scores and replies as `ZADD` does.

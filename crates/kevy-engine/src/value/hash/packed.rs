@@ -27,6 +27,19 @@ pub(super) struct Packed(
 );
 
 impl Packed {
+    /// Packs fields with distinct names and no deadlines.
+    pub(super) fn from_distinct(fields: &[Field<'_>]) -> Self {
+        debug_assert!(fields.iter().all(|field| field.deadline.is_none()));
+        let head = fields.len() << FLAG_BITS;
+        let fields_bytes: usize = fields.iter().map(|field| field.len_bytes()).sum();
+        let mut bytes = Vec::with_capacity(varint_len(head) + fields_bytes);
+        push_varint(&mut bytes, head);
+        for field in fields {
+            field.push(&mut bytes);
+        }
+        Self(bytes.into())
+    }
+
     /// Number of fields.
     pub(super) fn len(&self) -> usize {
         self.head().0 >> FLAG_BITS
@@ -48,6 +61,10 @@ impl Packed {
             Some(head) => *head |= IS_OUTGROWN as u8,
             None => self.0 = [IS_OUTGROWN as u8][..].into(),
         }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
     }
 
     pub(super) fn len_bytes(&self) -> usize {

@@ -191,22 +191,28 @@ impl SortedSet {
     /// limits of the compact form, or name a member twice.
     pub(crate) fn pack(elements: &[(&[u8], f64)], limits: &EncodingLimits) -> Option<Self> {
         let is_long = |(member, _): &(&[u8], f64)| member.len() > limits.zset_max_listpack_value;
-        if elements.len() > limits.zset_max_listpack_entries || elements.iter().any(is_long) {
+        if elements.len() > limits.zset_max_listpack_entries
+            || elements.iter().any(is_long)
+            || !super::are_distinct(elements, |(member, _)| member)
+        {
             return None;
         }
         let mut sorted: Vec<_> = elements
             .iter()
             .map(|&(member, score)| (member, score::stored(score)))
             .collect();
-        sorted.sort_unstable_by_key(|(member, _)| *member);
-        if sorted.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-            return None;
-        }
-        // The sort is stable, so members with equal scores stay in order.
-        sorted.sort_by(|a, b| score::compare(a.1, b.1));
+        sorted.sort_unstable_by(|a, b| score::compare(a.1, b.1).then_with(|| a.0.cmp(b.0)));
         Some(Self {
             form: Form::Packed(Packed::from_ordered(&sorted)),
         })
+    }
+
+    /// The one allocation of a small value.
+    pub(crate) fn packed_bytes(&self) -> Option<&[u8]> {
+        let Form::Packed(packed) = &self.form else {
+            return None;
+        };
+        Some(packed.bytes())
     }
 
     /// Gives a member a score, adding it if it is missing.

@@ -149,6 +149,10 @@ impl Packed {
         self.0.get(1..).map_or(0, |rest| read_varint(rest).0)
     }
 
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     pub(super) fn len_bytes(&self) -> usize {
         self.0.len()
     }
