@@ -1,12 +1,23 @@
-//! The reader of `INFO`: no text panics, and every number is finite.
+//! The readers of `INFO` and of times on the command line: no text panics, and every number is finite.
 #![no_main]
 
-// By path: it belongs to the binary.
+// By path: they belong to the binary.
 #[allow(dead_code)]
 #[path = "../../kevy/src/info.rs"]
 mod info;
+#[allow(dead_code)]
+#[path = "../../kevy/src/history/time.rs"]
+mod time;
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
+    for text in [text, &format!("{text} ago")] {
+        assert!(time::parse_duration(text).ok().is_none_or(|ms| ms >= 1000));
+        if let Ok(ms @ ..time::LATEST) = time::parse_time(text)
+            && time::show(ms) != "now"
+        {
+            assert_eq!(time::parse_time(&time::show(ms)), Ok(ms));
+        }
+    }
     let info = info::Info::parse(text);
     for row in info
         .rows("shard")

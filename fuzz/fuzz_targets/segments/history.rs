@@ -1,6 +1,7 @@
 //! The history's readers take any bytes: as a file in each form, as the entries of frames, and as the data of a block.
 
 use bytes::BytesMut;
+use kevy_log::expand_entries;
 use kevy_log::history::{Head, Listing, Moment, Name, Timeline, Track, restore, verify_snapshots};
 use kevy_log::{at_once, memory_disk::MemoryDisk};
 use kevy_proto::log::push_effects;
@@ -26,6 +27,15 @@ pub fn check(data: &[u8]) {
     assert!(Name::parse(&text).is_none_or(|name| name.to_string() == text));
     assert!(Head::parse(&text).is_none_or(|head| Head::parse(&head.encode()) == Some(head)));
     let (length, kind) = (data.len().to_string(), data.len() as u32 & 2);
+    // This frame states its length, as a peer's does.
+    let sized = [
+        &[0x28, 0xb5, 0x2f, 0xfd, 0xa0],
+        &(data.len() as u32).to_le_bytes()[..],
+        &zstandard(kind, data)[6..],
+    ]
+    .concat();
+    assert!(expand_entries(&sized).is_none_or(|entries| entries.len() == data.len()));
+    assert!(expand_entries(data).is_none_or(|entries| entries.len() <= 512 * 1024));
     let block = entry(&[
         b"BLOCK",
         b"0",
