@@ -22,6 +22,8 @@ use kevy_proto::slot::SlotMap;
 const GENERATION: u64 = 1;
 /// The number of the snapshots and of the first segments behind them.
 const NUMBER: u64 = 1;
+/// This many bytes of effects are compressed together.
+const BLOCK_BYTES: usize = 64 * 1024;
 
 /// Writes a directory.
 #[derive(Debug)]
@@ -30,7 +32,6 @@ pub struct DirectoryWriter {
     map: SlotMap,
     run: u64,
     shards: Vec<ShardFile>,
-    effects: Effects,
     /// The logs are to end as after a clean shutdown.
     pub(super) is_closed: bool,
 }
@@ -38,6 +39,8 @@ pub struct DirectoryWriter {
 #[derive(Debug)]
 struct ShardFile {
     writer: SnapshotWriter,
+    /// The effects of the next block.
+    effects: Effects,
     keys: u64,
 }
 
@@ -76,14 +79,17 @@ impl DirectoryWriter {
             let file = files(layout).snapshot(header.shard, NUMBER);
             let mut writer = SnapshotWriter::new(file.into(), &header, &[], false, position);
             writer.push(libraries.iter().map(RequestBuffer::args));
-            ShardFile { writer, keys: 0 }
+            ShardFile {
+                writer,
+                effects: Effects::on(),
+                keys: 0,
+            }
         };
         Self {
             layout,
             map: SlotMap::new(shards),
             run,
             shards: (0..shards).map(shard_file).collect(),
-            effects: Effects::on(),
             is_closed: false,
         }
     }
@@ -106,11 +112,12 @@ impl DirectoryWriter {
     ) -> Result<(), DirectoryFault> {
         let owner = self.map.owner_of_key(entry.key());
         let shard = &mut self.shards[owner.index()];
-        self.effects.clear();
-        entry.emit_effects(&mut self.effects);
-        entry.emit_access(&mut self.effects);
+        entry.emit_effects(&mut shard.effects);
+        entry.emit_access(&mut shard.effects);
         shard.keys += 1;
-        shard.writer.push(self.effects.iter());
+        if shard.effects.encoded().bytes().len() >= BLOCK_BYTES {
+            shard.end_block();
+        }
         shard.write(disk).await
     }
 
@@ -126,6 +133,7 @@ impl DirectoryWriter {
             frames = framed(0, 0, 0, &entries);
         }
         for (index, shard) in (0..).zip(&mut self.shards) {
+            shard.end_block();
             shard.writer.complete(shard.keys);
             shard.write(disk).await?;
             let manifest = Manifest {
@@ -146,6 +154,12 @@ impl DirectoryWriter {
 }
 
 impl ShardFile {
+    fn end_block(&mut self) {
+        crate::block::compress_unsorted(&mut self.effects);
+        self.writer.push_encoded(&self.effects.encoded());
+        self.effects.clear();
+    }
+
     /// Writes what waits to be written.
     async fn write(&mut self, disk: &mut impl Disk) -> Result<(), DirectoryFault> {
         while let Some(action) = self.writer.poll_action() {

@@ -8,6 +8,7 @@ use kevy_log::history::{Archive, Name};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{Builder, JoinHandle};
@@ -15,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// How often the age of the files and the free space are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The most threads that compress. Together they are about as fast as a disk.
+const MOST_THREADS: usize = 4;
 /// How long compressing rests after a failure.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
@@ -109,14 +112,31 @@ impl Work {
         }
     }
 
-    /// The newest come first, because they stay longest.
+    /// Compresses on several threads. The newest segments come first, because they stay longest.
     fn compress_all(&self, segments: &[Name]) {
         priority::run_only_when_idle();
-        for name in segments
-            .iter()
-            .rev()
-            .take_while(|_| !self.is_stopped.load(SeqCst))
-        {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let taken = AtomicUsize::new(0);
+        let work = || {
+            self.compress_each(std::iter::from_fn(|| {
+                segments.iter().nth_back(taken.fetch_add(1, SeqCst))
+            }))
+        };
+        std::thread::scope(|scope| {
+            // A new thread inherits the scheduling class. If it cannot start, the others do its share.
+            for _ in 1..cores.min(segments.len()).min(MOST_THREADS) {
+                _ = Builder::new()
+                    .name("compress".into())
+                    .spawn_scoped(scope, work);
+            }
+            work();
+        });
+        self.is_compressing.store(false, SeqCst);
+        self.archive.wake();
+    }
+
+    fn compress_each<'a>(&self, segments: impl Iterator<Item = &'a Name>) {
+        for name in segments.take_while(|_| !self.is_stopped.load(SeqCst)) {
             match compress(&self.directory, *name, || !self.is_stopped.load(SeqCst)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => {
                     tracing::warn!(
@@ -127,7 +147,5 @@ impl Work {
                 Ok(()) | Err(_) => {}
             }
         }
-        self.is_compressing.store(false, SeqCst);
-        self.archive.wake();
     }
 }
