@@ -45,6 +45,8 @@ pub(crate) struct Joiner {
     pub(crate) stores: u16,
     /// How much longer the file would be without blocks.
     pub(crate) saved_bytes: u64,
+    /// A block was made for another number of stores.
+    pub(crate) has_expanded: bool,
     pub(crate) stamp: Option<Stamp>,
 }
 
@@ -98,6 +100,7 @@ impl Joiner {
             if block.store_among(self.stores).is_some() {
                 return take(Item::Entry(Entry::Effects(requests)));
             }
+            self.has_expanded = true;
             block.expand(|effects| take(Item::Entry(Entry::Effects(effects))))?
         });
         read.unwrap_or_else(|| Ok(take(item)))?

@@ -6,7 +6,7 @@ use super::operation::DiskAction;
 use super::pieces::{self, framed, in_frames};
 use crate::block::Block;
 use crate::stamp::Stamp;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use kevy_proto::domain::Note;
 use kevy_proto::log::{
     FileKind, Requests, SEGMENT_HEADER_BYTES, SegmentHeader, SurveyedRun,
@@ -25,6 +25,9 @@ const FRAME_BYTES: usize = 256 * 1024;
 const WAITING_BYTES: usize = 1024 * 1024;
 /// What the encoding adds to a word at most.
 const WORD_HEAD_BYTES: usize = 10;
+
+/// A stamp that is filled in later has room for any `u64`.
+const STAMP_DIGITS: usize = 20;
 
 /// A snapshot's file.
 #[derive(Debug)]
@@ -45,6 +48,10 @@ pub struct SnapshotWriter {
     written: u64,
     /// How much longer it would be without compression.
     pub(crate) saved_bytes: u64,
+    /// The entries of the first frame before a stamp that is not known yet.
+    before_stamp: Option<BytesMut>,
+    /// The first frame with that stamp. It is written last.
+    restamped: Option<Bytes>,
     is_busy: bool,
     state: State,
 }
@@ -90,6 +97,8 @@ impl SnapshotWriter {
             end: header.position,
             written: 0,
             saved_bytes: 0,
+            before_stamp: None,
+            restamped: None,
             is_busy: false,
             state: State::Open,
         }
@@ -101,7 +110,20 @@ impl SnapshotWriter {
 
     /// Ends the first frame, which stays short for those who read nothing else.
     pub(crate) fn stamp(&mut self, stamp: Stamp) {
-        self.next_frame.append(|out| stamp.push(out));
+        if let Some(mut entries) = self.before_stamp.take() {
+            stamp.push(&mut entries, STAMP_DIGITS);
+            self.restamped = Some(framed(self.position, self.position, 0, &entries));
+        } else {
+            self.next_frame.append(|out| stamp.push(out, 0));
+            self.seal_frame();
+        }
+    }
+
+    /// Ends the first frame with a blank stamp, so that [`SnapshotWriter::stamp`] can follow the keys.
+    pub(crate) fn defer_stamp(&mut self) {
+        self.before_stamp = Some(self.next_frame.entries().into());
+        self.next_frame
+            .append(|out| Stamp::default().push(out, STAMP_DIGITS));
         self.seal_frame();
     }
 
@@ -193,7 +215,14 @@ impl SnapshotWriter {
                 offset: self.written,
                 bytes: bytes.clone(),
             },
-            (None, State::Sealed) => DiskAction::Sync,
+            (None, State::Sealed) => {
+                self.restamped
+                    .clone()
+                    .map_or(DiskAction::Sync, |bytes| DiskAction::Write {
+                        offset: SEGMENT_HEADER_BYTES as u64,
+                        bytes,
+                    })
+            }
             (None, State::Open | State::Synced) => return None,
         };
         self.is_busy = true;
@@ -208,6 +237,7 @@ impl SnapshotWriter {
                 self.written += bytes.len() as u64;
                 self.waiting_bytes -= bytes.len();
             }
+            None if self.restamped.take().is_some() => {}
             None => self.state = State::Synced,
         }
         debug_assert!(

@@ -20,9 +20,10 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    pub(crate) fn push(self, out: &mut BytesMut) {
+    /// Pads the numbers with zeros to `digits`.
+    pub(crate) fn push(self, out: &mut BytesMut, digits: usize) {
         let line = format!(
-            "STAMP {} {} {}",
+            "STAMP {:0digits$} {:0digits$} {}",
             self.time,
             self.data_bytes,
             u8::from(self.continues)

@@ -88,6 +88,13 @@ impl SnapshotReader {
         self.joiner.stores = stores;
     }
 
+    /// Whether a block was made for another number of stores, and so was handed out expanded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_expanded(&self) -> bool {
+        self.joiner.has_expanded
+    }
+
     /// Takes the next bytes, and hands each entry that is whole to `take`.
     ///
     /// # Errors

@@ -318,3 +318,45 @@ fn a_track_ends_where_the_server_was_restored_or_resynced() {
     assert_eq!(node.follow(disk, 3005), Followed::Ended(6));
     assert_eq!([3001, 3002].map(|time| at(disk, time)), ["abcdef", ""]);
 }
+
+#[test]
+fn a_snapshot_that_is_stamped_after_its_keys_counts_from_that_time() {
+    let mut node = sample();
+    node.journal.retain_no_present_segment();
+    node.journal.begin_snapshot(None);
+    node.journal.defer_stamp();
+    node.journal.push_entries(sets("xy").iter());
+    node.drain();
+    assert_eq!(at(&mut node.disk, 3500), "abcde");
+    node.journal.stamp_snapshot(4_000_000, u64::MAX);
+    node.journal.complete_snapshot(2);
+    node.journal
+        .settle_snapshot(node.journal.snapshot_number().unwrap());
+    node.drain();
+    assert_eq!(
+        [3000, 3999, 4000].map(|time| at(&mut node.disk, time)),
+        ["abcde", "", "xy"]
+    );
+}
+
+#[test]
+fn no_time_after_a_torn_tail_is_restored() {
+    let mut node = sample();
+    node.write(3100, "f");
+    let last = at_once(Listing::read(&mut node.disk))
+        .unwrap()
+        .names
+        .pop()
+        .unwrap();
+    *node
+        .disk
+        .files
+        .get_mut(&last.to_string())
+        .unwrap()
+        .last_mut()
+        .unwrap() ^= 1;
+    assert_eq!(
+        [3000, 3200].map(|time| at(&mut node.disk, time)),
+        ["abcde", ""]
+    );
+}

@@ -26,6 +26,13 @@ impl Journal {
         }
     }
 
+    /// Lets [`Journal::stamp_snapshot`] follow the keys.
+    pub fn defer_stamp(&mut self) {
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.defer_stamp();
+        }
+    }
+
     /// What a backup may copy at `time`. Returns `None` during a full sync, which may be rolled back.
     pub fn head(&self, time: u64) -> Option<Head> {
         let manifest = self.config.manifest;

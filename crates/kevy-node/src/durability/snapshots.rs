@@ -161,12 +161,18 @@ impl Log {
             .stamp_snapshot(Self::time_of_frame(env), walk.data_bytes());
         self.journal
             .push_entries(libraries.iter().map(RequestBuffer::args));
+        self.snapshots.walk = Some(walk);
+        self.note_saving(env, kind, changes);
+    }
+
+    /// Lets the journal adopt its snapshot once that is durable. It holds the state after so many `changes`.
+    pub(crate) fn note_saving(&mut self, env: &Env, kind: SaveKind, changes: u64) {
         // The segment before it is synced first, and the log has nothing that recovery could drop.
         if let Some(number) = self.journal.snapshot_number() {
             self.journal.settle_snapshot(number);
         }
         let control = &mut self.snapshots;
-        (control.walk, control.changes_before) = (Some(walk), changes);
+        control.changes_before = changes;
         control.running = Some((kind, env.now().monotonic));
     }
 

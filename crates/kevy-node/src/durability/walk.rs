@@ -34,7 +34,7 @@ const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// How many buffers are kept for reuse, and the most effects of one. A new buffer would grow through many size classes.
-const SPARE: (usize, usize) = (64, 64 * 1024);
+const SPARE: (usize, usize) = (16, 64 * 1024);
 /// What clients change ahead of the walk waits in the store. Under `maxmemory` its limit is this part of the keys' memory, and at
 /// least so many bytes. At the limit clients are no longer read.
 const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);

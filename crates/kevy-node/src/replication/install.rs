@@ -5,6 +5,7 @@
 
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
+use crate::durability::{ReceivedSnapshot, SaveKind};
 use crate::store::Replacement;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_log::{SnapshotReader, changes_libraries};
@@ -16,9 +17,9 @@ use kevy_proto::resp::RequestBuffer;
 #[derive(Debug)]
 pub(super) enum Install {
     Loading(IncomingKeys),
-    /// The snapshot is loaded beside the keys, with these function libraries. It is installed once
+    /// The snapshot is loaded beside the keys. It is installed once
     /// reads have stopped.
-    Complete(Position, Vec<RequestBuffer>),
+    Complete(Position, IncomingKeys),
     /// The snapshot has replaced the keys, and must be written to disk.
     InPlace(Position),
     Writing(Position),
@@ -28,6 +29,7 @@ pub(super) enum Install {
 #[derive(Debug, Default)]
 pub(crate) struct IncomingKeys {
     reader: SnapshotReader,
+    copy: ReceivedSnapshot,
     libraries: Vec<RequestBuffer>,
     /// The key count in its last entry.
     keys: Option<u64>,
@@ -49,6 +51,7 @@ impl IncomingKeys {
                             self.libraries.push(RequestBuffer::from_args(args));
                         }
                     });
+                    self.copy.push(requests);
                     apply(requests);
                 }
                 Entry::SnapshotBegin(_) | Entry::Reached(_) => {}
@@ -63,15 +66,19 @@ impl IncomingKeys {
             Ok(())
         });
         self.fault = read.err();
+        // This node's own blocks are smaller than the expanded ones, and load on all of its cores.
+        if self.reader.has_expanded() {
+            self.copy.give_up();
+        }
     }
 
     /// The last chunk has arrived, and `loaded` is the number of keys that the stores loaded, or
-    /// their error. Returns the libraries.
-    fn finish(self, loaded: Result<u64, String>) -> Result<Vec<RequestBuffer>, String> {
-        self.fault.map_or(Ok(()), Err)?;
+    /// their error.
+    fn verify(&mut self, loaded: Result<u64, String>) -> Result<(), String> {
+        self.fault.take().map_or(Ok(()), Err)?;
         let found = loaded.map_err(|request| format!("cannot apply the command {request}"))?;
         if self.reader.is_whole() && self.keys == Some(found) {
-            Ok(self.libraries)
+            Ok(())
         } else {
             Err(format!("it is incomplete after {found} keys"))
         }
@@ -80,9 +87,28 @@ impl IncomingKeys {
 
 impl Replication {
     /// A snapshot begins.
-    pub(crate) fn begin_install(&mut self) {
+    pub(crate) fn begin_install(&mut self, cx: &mut Context<'_>) {
+        if let Some(copy) = self.received_snapshot() {
+            copy.discard(cx.log);
+        }
         self.install = Some(Box::new(Install::Loading(IncomingKeys::default())));
         self.node.begin_sync();
+    }
+
+    fn received_snapshot(&mut self) -> Option<&mut ReceivedSnapshot> {
+        match self.install.as_deref_mut()? {
+            Install::Loading(incoming) | Install::Complete(_, incoming) => Some(&mut incoming.copy),
+            Install::InPlace(_) | Install::Writing(_) => None,
+        }
+    }
+
+    /// Writes what has arrived of the snapshot to disk.
+    pub(crate) fn write_received(&mut self, cx: &mut Context<'_>) {
+        if self.is_hidden_everywhere
+            && let Some(copy) = self.received_snapshot()
+        {
+            copy.write(cx.env, cx.log);
+        }
     }
 
     pub(crate) fn is_loading_snapshot(&self) -> bool {
@@ -102,6 +128,9 @@ impl Replication {
     /// consistent. All stores are latched.
     pub(crate) fn abort_install(&mut self, cx: &mut Context<'_>) {
         cx.stores.drop_replacements(cx.env, Replacement::FullSync);
+        if let Some(copy) = self.received_snapshot() {
+            copy.discard(cx.log);
+        }
         self.install = None;
         self.end_sync();
     }
@@ -130,9 +159,10 @@ impl Replication {
         if !self.swap_incoming(&mut incoming) {
             return;
         }
-        match incoming.finish(loaded) {
-            Ok(libraries) => self.install = Some(Box::new(Install::Complete(position, libraries))),
+        match incoming.verify(loaded) {
+            Ok(()) => self.install = Some(Box::new(Install::Complete(position, incoming))),
             Err(fault) => {
+                incoming.copy.discard(cx.log);
                 tracing::error!(
                     "The primary's snapshot cannot be used, and is requested again: {fault}"
                 );
@@ -150,32 +180,44 @@ impl Replication {
         self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Replaces the keys with the complete snapshot. All stores are latched.
-    pub(crate) fn install(&mut self, cx: &mut Context<'_>) {
-        let Some(Install::Complete(position, libraries)) = self.install.take().map(|of| *of) else {
+    /// Replaces the keys with the complete snapshot. All stores are latched, and have counted so many `changes`.
+    pub(crate) fn install(&mut self, cx: &mut Context<'_>, changes: u64) {
+        let Some(Install::Complete(position, mut incoming)) = self.install.take().map(|of| *of)
+        else {
             unreachable!("the install is due");
         };
         self.note_replacement(cx, &position);
-        self.install = Some(Box::new(Install::InPlace(position)));
         // Entries that waited for a failing log belong to the old keys.
         self.pending.clear();
-        cx.log.abandon_saving();
-        let mut keys = 0;
+        let (mut keys, mut data_bytes) = (0, 0);
         for id in cx.env.all_shards() {
             let store = cx.stores.get(id);
             let new = store.replacement(Replacement::FullSync).take();
             store.prepare_for_flush(cx.env.now());
             let old = std::mem::replace(&mut store.keyspace, *new.expect("every store has loaded"));
             store.loaded_keys = store.keyspace.len();
-            keys += store.keyspace.len();
+            keys += store.keyspace.len() as u64;
+            data_bytes += store.keyspace.used_bytes() as u64;
             store.keyspace.set_expiry_mode(ExpiryMode::Hide);
             store.adopt_injection(cx.env);
             cx.stores.free_keyspace(old);
             cx.clients.configure_store(cx.env, cx.stores, id);
             cx.clients.note_replaced(cx.env, cx.stores, id, |_| true);
         }
-        tracing::info!(keys, "The primary's snapshot is loaded");
-        cx.scripts.replace_libraries(&libraries);
+        let is_copied = incoming.copy.complete(cx.env, cx.log, keys, data_bytes);
+        self.install = Some(Box::new(if is_copied {
+            cx.log.note_saving(cx.env, SaveKind::Rewrite, changes);
+            Install::Writing(position)
+        } else {
+            cx.log.abandon_saving();
+            Install::InPlace(position)
+        }));
+        tracing::info!(
+            keys,
+            saved_as_received = is_copied,
+            "The primary's snapshot is loaded"
+        );
+        cx.scripts.replace_libraries(&incoming.libraries);
         cx.env.emit(NodeEvent::SnapshotInstalled);
         cx.clients.invalidate_all_caches(cx.env);
     }

@@ -28,7 +28,7 @@ impl Shard {
                 Taken::Batch | Taken::Enough => return,
                 Taken::SnapshotBegin => {
                     self.begin_replacements(Replacement::FullSync);
-                    self.with_replication(|replication, _| replication.begin_install());
+                    self.with_replication(Replication::begin_install);
                 }
                 Taken::SnapshotChunk(chunk) => {
                     self.sort_chunk(chunks.get_or_insert_with(|| Sorter::new(INCOMING)), &chunk);
@@ -103,13 +103,15 @@ impl Shard {
         if !self.replication_uses_snapshot() || self.stores.is_store_claimed() {
             return;
         }
+        self.with_replication(Replication::write_received);
         if self
             .replication
             .as_deref()
             .is_some_and(Replication::is_install_due)
         {
             self.latch_all();
-            self.with_replication(Replication::install);
+            let changes = self.changes_of_all_stores();
+            self.with_replication(|replication, cx| replication.install(cx, changes));
         }
         if self.with_replication(Replication::poll_installed) == Some(true) {
             self.latch_all();
