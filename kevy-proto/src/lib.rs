@@ -1,5 +1,8 @@
 //! What two parties of kevy say to each other: clients and servers (RESP), shards and nodes (ids, slots, command rows).
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To talk to a server, use
+//! `kevy-client`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! This crate knows no socket, no clock and no source of randomness: bytes come in, values go out, and back.
 //!
 //! * [`resp`]: the Redis serialization protocol, versions 2 and 3: an incremental decoder for requests and replies,

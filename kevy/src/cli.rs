@@ -16,7 +16,8 @@ use crate::top::{Status, Top};
 use clap::{Parser, Subcommand};
 use flags::{DirectiveFlags, join_values};
 use kevy_engine::glob;
-use kevy_node::settings::{ConfigFile, Configuration, Fault, Inputs, Origin, text};
+use kevy_node::settings::internal::Configuration;
+use kevy_node::settings::{ConfigFile, Fault, Inputs, Origin, text};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -151,7 +152,7 @@ pub(crate) fn task() -> Task {
         Ok((configuration, _)) if only_check => Task::Leave(print_settings(&configuration)),
         Ok((mut configuration, file)) => {
             let threads = usize::from(configuration.settings.server.threads);
-            configuration.startup.overrides_threads = threads != usable_cores();
+            configuration.settings.launch.overrides_threads = threads != usable_cores();
             Task::Serve(Box::new(configuration), file)
         }
         Err(faults) => {

@@ -22,16 +22,16 @@ use crate::startup::{StartError, config_file, logging, signals, usage};
 use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_node::election::{MemberConfig, read_ballot};
-use kevy_node::healing::{DataSource, set_damage_aside};
+use kevy_node::healing::{DataSource, set_damaged_files_aside};
 use kevy_node::host::{Clock, Door, Entropy};
+use kevy_node::internal::Message;
 use kevy_node::log::{JournalConfig, Opener, open_directory};
-use kevy_node::message::Message;
 use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::{Configuration, Settings, Startup};
+use kevy_node::settings::internal::{Configuration, Settings};
 use kevy_node::shard::GroupMemory;
 use kevy_node::shard::Process;
-use kevy_node::switching::{prepare_restart, resume_scopes};
+use kevy_node::switching::{prepare_restart, resume_removed_scopes};
 use mio::{Poll, Waker};
 use seat::seats;
 use std::fmt::Write;
@@ -51,11 +51,7 @@ pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) ->
     for warning in &configuration.warnings {
         tracing::warn!("{warning}");
     }
-    match serve(
-        settings,
-        configuration.startup,
-        describe_process(config_file),
-    ) {
+    match serve(settings, describe_process(config_file)) {
         Ok(()) => {
             tracing::info!("Shutdown complete");
             ExitCode::SUCCESS
@@ -76,15 +72,17 @@ fn abort_on_panic() {
     }));
 }
 
-fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(), StartError> {
+fn serve(mut settings: Settings, process: Process) -> Result<(), StartError> {
     signals::start().map_err(StartError::while_doing("listen for signals"))?;
     let reclaimer = BackgroundReclaimer::start(settings.server.threads)
         .map_err(StartError::while_doing("start a thread"))?;
-    let directory = ServerDirectory::new(Path::new(&settings.server.dir), &startup.dbfilename);
+    let directory = ServerDirectory::new(
+        Path::new(&settings.server.dir),
+        &settings.persistence.dbfilename,
+    );
     let mut common = Common {
-        board: startup.metrics_listen.map(metrics::serve).transpose()?,
+        board: settings.metrics.listen.map(metrics::serve).transpose()?,
         directory: Arc::new(directory),
-        startup,
         process,
         reclaimer,
         runtime: Runtime::choose(),
@@ -99,13 +97,14 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
     }
     warn_if_open(&settings);
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
-    block_on(resume_scopes(disk, &mut settings)).map_err(|fault| unusable(&settings, &fault))?;
+    block_on(resume_removed_scopes(disk, &mut settings))
+        .map_err(|fault| unusable(&settings, &fault))?;
     let result = run_with_restarts(settings.clone(), &mut common);
     if let Err(error @ (StartError::Data { .. } | StartError::Executor { .. })) = &result
-        && let Some(source) = DataSource::of(&settings)
+        && let Some(source) = DataSource::for_settings(&settings)
     {
         let (path, now) = (Path::new(&settings.server.dir), HostClock::start().now());
-        match block_on(set_damage_aside(disk, source, &common.startup, now.unix.0)) {
+        match block_on(set_damaged_files_aside(disk, source, &settings, now.unix.0)) {
             Ok(Some(aside)) => {
                 tracing::error!("{error}");
                 tracing::warn!(
@@ -124,8 +123,7 @@ fn serve(mut settings: Settings, startup: Startup, process: Process) -> Result<(
 fn run_with_restarts(mut settings: Settings, common: &mut Common) -> Result<(), StartError> {
     let disk = &mut FileDisk::new(Path::new(&settings.server.dir));
     while let Some(restart) = open_and_run(settings, common)? {
-        settings = restart.settings().clone();
-        common.startup = restart.startup().clone();
+        settings = restart.next_settings().clone();
         block_on(prepare_restart(
             disk,
             &restart,
@@ -147,7 +145,6 @@ fn unusable(settings: &Settings, fault: &impl ToString) -> StartError {
 struct Common {
     runtime: Runtime,
     directory: Arc<ServerDirectory>,
-    startup: Startup,
     process: Process,
     reclaimer: BackgroundReclaimer,
     board: Option<Board>,
@@ -159,12 +156,12 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
         board.reset(settings.server.threads);
     }
     limit_clients(&mut settings)?;
-    let available = ports::without_missing(&settings, &common.startup.optional_addresses);
+    let available = ports::without_missing(&settings, &settings.server.optional_addresses);
     let (listeners, role) = ports::bind_for_role(available)?;
     // The files are loaded only after the ports are bound, because a Redis that still has the port
     // may still be writing its files.
-    let preload = load_at_start(&settings, &common.startup, &common.directory)?;
-    let journals = open_data(&settings, &common.startup)?;
+    let preload = load_at_start(&settings, &common.directory)?;
+    let journals = open_data(&settings)?;
     let member = Memories {
         election: remember_elections(&settings)?,
         scopes: remember_scopes(&settings)?,
@@ -180,7 +177,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
 }
 
 /// Makes the data directory ready: the same files for each shard; none without a log.
-fn open_data(settings: &Settings, startup: &Startup) -> Result<Vec<JournalConfig>, StartError> {
+fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
     if !settings.persistence.aof {
         return Ok(Vec::new());
     }
@@ -192,7 +189,7 @@ fn open_data(settings: &Settings, startup: &Startup) -> Result<Vec<JournalConfig
         now: HostClock::start().now(),
     };
     let mut disk = FileDisk::new(directory);
-    if startup.history_seconds > 0 {
+    if settings.persistence.history_seconds > 0 {
         // Opening the directory meets the same faults, and reports them.
         _ = block_on(kevy_log::history::adopt_superseded(&mut disk));
     }
@@ -262,7 +259,7 @@ fn run_shards(
 ) -> Result<Option<Restart>, StartError> {
     let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
     let addresses = addresses(&listeners, Door::is_for_clients);
-    let plan = Plan::new(settings, &common.startup);
+    let plan = Plan::new(settings);
     let (polls, doorbells) =
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
     signals::listen(Arc::clone(&doorbells));

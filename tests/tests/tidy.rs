@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use kevy_tests::binary::repository;
+use kevy_tests::tidy::compat::{Retired, USES_OF_COMPAT};
 use kevy_tests::tidy::text::{LONG_LINES, LONGEST_LINES, LongFile};
 use kevy_tests::tidy::{SourceFile, layers, manifest, node, text, tracked_files};
 
@@ -50,6 +51,12 @@ fn imports_follow_the_layers() {
 #[test]
 fn the_folders_of_the_node_are_layers() {
     hold(node::broken_layers, is_source);
+}
+
+#[test]
+fn live_code_does_not_use_compat() {
+    let retired = Retired::in_files(&tracked_files(repository()));
+    hold(|file| retired.uses(file, USES_OF_COMPAT), is_source);
 }
 
 #[test]
@@ -148,7 +155,12 @@ mod bites {
         }
     }
 
-    fn check(rule: fn(&SourceFile) -> Vec<String>, path: &str, guilty: &[&str], innocent: &[&str]) {
+    fn check(
+        rule: impl Fn(&SourceFile) -> Vec<String>,
+        path: &str,
+        guilty: &[&str],
+        innocent: &[&str],
+    ) {
         for text in guilty {
             assert!(
                 !rule(&file(path, *text)).is_empty(),
@@ -209,7 +221,6 @@ mod bites {
                 "use crate::{base::Env, scopes::Scoping};",
                 "fn f() { super::super::exec::run() }",
                 "use crate::message::Message;",
-                "use crate::compat::Batch;",
             ],
             &["use crate::replication::Next;", "use super::Elector;"],
         );
@@ -226,6 +237,33 @@ mod bites {
             &["impl Shard { pub(super) fn f() {} }"],
         );
         check(rule, "crates/kevy-node/src/other.rs", &["fn f() {}"], &[]);
+    }
+
+    #[test]
+    fn retired_items_are_found_under_any_path() {
+        let retired = Retired::in_files(&[SourceFile {
+            path: "crates/kevy-config/src/lib.rs".into(),
+            text: "pub use compat::{\n    Old,\n};\npub mod m {\n    pub use crate::compat::A;\n}"
+                .into(),
+        }]);
+        let path = "crates/kevy-config/src/file.rs";
+        check(
+            |file| retired.uses(file, &[]),
+            path,
+            &[
+                "use crate::compat::Batch;",
+                "use super::{New, Old};",
+                "use crate::m::A;",
+                "fn f() { kevy_node::settings::Old::new() }",
+            ],
+            &["use crate::internal::Old;", "pub use crate::compat::Old;"],
+        );
+        check(
+            |file| retired.uses(file, &[(path, &["Old"])]),
+            path,
+            &["use crate::New;"],
+            &["use crate::Old;"],
+        );
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Clients of kevy, and of anything else that speaks RESP.
 //!
+//! **Offered to users:** everything that is documented here. Later releases keep it working.
+//!
 //! | type | talks to |
 //! | --- | --- |
 //! | [`Client`] | one server, over one connection |

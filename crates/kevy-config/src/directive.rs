@@ -6,17 +6,18 @@ mod cluster;
 mod encoding;
 mod fields;
 mod memory;
+mod metrics;
 mod monitoring;
 mod persistence;
 mod replication;
-mod row;
+pub(crate) mod row;
+mod runtime;
 mod server;
-mod startup;
 
-pub use row::{Row, rows};
+pub use crate::compat::{Row, SECTIONS, directives, rows};
 
-use super::Settings;
 use super::kind::Kind;
+use crate::compat::Settings;
 use std::borrow::Cow;
 
 /// One setting, whose value is kept in an `S`.
@@ -61,19 +62,6 @@ pub enum Live {
     Fixed(&'static str),
 }
 
-impl Directive {
-    /// The directive that `CONFIG GET` and `CONFIG SET` call `name`, in either case.
-    pub fn by_name(name: &[u8]) -> Option<&'static Self> {
-        let is_named = |own: &str| own.as_bytes().eq_ignore_ascii_case(name);
-        directives().find(|row| is_named(row.name) || row.alias.is_some_and(is_named))
-    }
-
-    /// The directive that stands in the file as `[section] key`.
-    pub fn by_key(section: &str, key: &str) -> Option<&'static Self> {
-        directives().find(|row| row.section == section && row.key == key)
-    }
-}
-
 impl<S: Default> Directive<S> {
     /// The value as `CONFIG GET` shows it for one of the row's names.
     pub fn redis_text(&self, settings: &S, name: &str) -> String {
@@ -103,7 +91,7 @@ impl<S: Default> Directive<S> {
     }
 
     /// Its names in `CONFIG`. Each is also a directive of `redis.conf`, a flag, and in capitals a variable.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> {
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone {
         core::iter::once(self.name).chain(self.alias)
     }
 
@@ -124,22 +112,8 @@ impl<S: Default> Directive<S> {
     }
 }
 
-/// The rows of [`Settings`], in the order of the documentation. [`rows`] has all.
-pub fn directives() -> impl Iterator<Item = &'static Directive> + Clone {
-    let tables: [&'static [Directive]; 7] = [
-        &server::ROWS,
-        &memory::ROWS,
-        &encoding::ROWS,
-        &monitoring::ROWS,
-        &cluster::ROWS,
-        &persistence::ROWS,
-        &replication::ROWS,
-    ];
-    tables.into_iter().flatten()
-}
-
 /// The TOML tables, in the order of the documentation, and what each is about.
-pub const SECTIONS: [(&str, &str); 6] = [
+pub(crate) const TABLES: &[(&str, &str)] = &[
     (
         "server",
         "Sockets, shards, limits on clients and memory, logs.",
@@ -161,40 +135,34 @@ pub const SECTIONS: [(&str, &str); 6] = [
         "replication",
         "Primary and replicas: other servers that hold the same keys.",
     ),
+    ("metrics", "Prometheus metrics and probes."),
 ];
 
-/// [`SECTIONS`], and those that only [`rows`] has.
 pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> + Clone {
-    SECTIONS
-        .into_iter()
-        .chain([("metrics", "Prometheus metrics and probes.")])
+    TABLES.iter().copied()
 }
 
 /// The error for an attempt to change a fixed setting.
 pub(super) const RESTART: &str = "can't set immutable config";
 
 /// What most rows have in common.
-const ROW: Directive = blank();
-
-const fn blank<S>() -> Directive<S> {
-    Directive {
-        section: "",
-        key: "",
-        flag: None,
-        env: None,
-        name: "",
-        alias: None,
-        alias_factor: 1,
-        kind: Kind::Notation {
-            parse: |_, _| Ok(()),
-            show: |_| String::new(),
-            expects: "",
-        },
-        expects: None,
-        live: Live::Yes,
-        about: "",
-    }
-}
+const ROW: Directive<crate::internal::Settings> = Directive {
+    section: "",
+    key: "",
+    flag: None,
+    env: None,
+    name: "",
+    alias: None,
+    alias_factor: 1,
+    kind: Kind::Notation {
+        parse: |_, _| Ok(()),
+        show: |_| String::new(),
+        expects: "",
+    },
+    expects: None,
+    live: Live::Yes,
+    about: "",
+};
 
 const I32_MAX: i64 = i32::MAX as i64;
 const I64_MAX: i64 = i64::MAX;
@@ -213,8 +181,8 @@ mod tests {
     fn every_name_leads_to_one_row() {
         let names = rows().flat_map(Row::names);
         assert!(distinct(names));
-        assert!(distinct(directives().filter_map(|row| row.flag)));
-        assert!(distinct(directives().filter_map(|row| row.env)));
+        assert!(distinct(rows().filter_map(Row::flag)));
+        assert!(distinct(rows().filter_map(Row::env)));
         for row in directives() {
             let found = Directive::by_key(row.section, row.key).unwrap();
             assert_eq!(found.name, row.name);

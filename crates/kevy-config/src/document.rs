@@ -2,9 +2,10 @@
 //! effective settings as a `kevy.toml` that would give the same.
 
 use super::constants::CONSTANTS;
-use super::directive::{Live, Row, SECTIONS, directives, rows, sections};
+use super::directive::{Live, sections};
 use super::sources::variable;
-use super::{Configuration, Settings};
+use crate::directive::row::row_named;
+use crate::internal::{Row, Settings, rows};
 use core::fmt::Write as _;
 
 /// The text of `docs/CONFIGURATION.md`.
@@ -19,7 +20,7 @@ pub fn configuration_markdown() -> String {
     text.push_str(CONSTANTS_HEAD);
     for constant in CONSTANTS
         .iter()
-        .filter(|constant| !constant.is_hidden && Row::by_name(constant.name).is_none())
+        .filter(|constant| !constant.is_hidden && row_named(constant.name).is_none())
     {
         let _ = writeln!(
             text,
@@ -42,35 +43,20 @@ pub fn example_toml() -> String {
             } else {
                 ""
             };
-            let _ = write!(
-                text,
-                "\n{}# Give {}.\n",
-                comment(row.about()),
-                row.expects()
-            );
+            let _ = write!(text, "\n{}# Give {}.\n", comment(row.about), row.expects());
             let value = default.unwrap_or_else(|| example_value(row).into());
-            let _ = writeln!(text, "# {} = {value}{unset}", row.key());
+            let _ = writeln!(text, "# {} = {value}{unset}", row.key);
         }
     }
     text
 }
 
 impl Settings {
-    /// These settings as the text of a `kevy.toml`; what is unset is left out.
-    pub fn to_toml(&self) -> String {
-        let all = Configuration::from(self.clone());
-        SECTIONS
-            .map(|(section, _)| all.toml_table(section, directives().map(Row::from)))
-            .join("\n")
-    }
-}
-
-impl Configuration {
     pub(super) fn toml_table(&self, section: &str, rows: impl Iterator<Item = Row>) -> String {
         let mut text = format!("[{section}]\n");
-        for row in rows.filter(|row| row.section() == section) {
+        for row in rows.filter(|row| row.section == section) {
             if let Some(value) = row.toml_text(self) {
-                let _ = writeln!(text, "{} = {value}", row.key());
+                let _ = writeln!(text, "{} = {value}", row.key);
             }
         }
         text
@@ -157,7 +143,7 @@ const EXAMPLE_HEAD: &str = "\
 const COMMENT_CHARS: usize = 110;
 
 fn rows_of(section: &str) -> impl Iterator<Item = Row> {
-    rows().filter(move |row| row.section() == section)
+    rows().filter(move |row| row.section == section)
 }
 
 fn markdown_row(row: Row) -> String {
@@ -165,26 +151,26 @@ fn markdown_row(row: Row) -> String {
         Some(own) if own != by_name => format!("`{own}`, `{by_name}`"),
         Some(_) | None => format!("`{by_name}`"),
     };
-    let live = match row.live() {
+    let live = match row.live {
         Live::Yes => "yes",
         Live::Immutable | Live::Protected | Live::Fixed(_) => "no",
     };
     format!(
         "| `{}` | {} | {} | {} | {} | `{}` | {live} | {} |\n",
-        row.key(),
-        code(row.flag(), format!("--{}", row.name())),
-        code(row.env(), variable(row.name())),
+        row.key,
+        code(row.flag, format!("--{}", row.name)),
+        code(row.env, variable(row.name)),
         row.default_toml()
             .map_or("unset".into(), |value| format!("`{value}`")),
         row.expects().replace('*', "\\*").replace('|', "\\|"),
-        row.name(),
-        row.about(),
+        row.name,
+        row.about,
     )
 }
 
 /// A value to show for a directive that is unset by default.
 fn example_value(row: Row) -> &'static str {
-    match row.name() {
+    match row.name {
         "unixsocket" => "\"/run/kevy/kevy.sock\"",
         "cluster-announce-host" => "\"kevy.example\"",
         "cluster-node-id" => "\"a\"",
@@ -217,6 +203,7 @@ fn comment(text: &str) -> String {
 mod tests {
     use super::super::{ConfigFile, Inputs};
     use super::*;
+    use crate::{Settings, directives};
 
     fn resolved(text: &str) -> Settings {
         let (name, text) = ("kevy.toml".into(), text.into());

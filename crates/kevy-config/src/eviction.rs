@@ -1,52 +1,11 @@
-//! Settings of eviction that [`Settings`](crate::Settings) has no room for.
+//! The values of `maxmemory-clients`.
 
-use crate::MaxmemoryPolicy;
+pub use crate::compat::{Eviction, TINY_LFU};
 use crate::kind::{Invalid, parse_memory};
 use core::fmt;
 
-/// A further value of `maxmemory-policy`.
-pub const TINY_LFU: &str = "allkeys-tinylfu";
-/// The values that [`MaxmemoryPolicy`] lacks, each with the policy that the settings then say.
-const FURTHER_POLICIES: [(&str, MaxmemoryPolicy); 3] = [
-    (TINY_LFU, MaxmemoryPolicy::AllkeysLfu),
-    ("allkeys-lrm", MaxmemoryPolicy::AllkeysLru),
-    ("volatile-lrm", MaxmemoryPolicy::VolatileLru),
-];
-/// All its values, in the order of Redis's error.
-pub(crate) const POLICIES: &[&str] = &[
-    "volatile-lru",
-    "volatile-lfu",
-    "volatile-random",
-    "volatile-ttl",
-    "volatile-lrm",
-    "allkeys-lru",
-    "allkeys-lfu",
-    "allkeys-random",
-    "allkeys-lrm",
-    "noeviction",
-    TINY_LFU,
-];
 /// A lower `maxmemory-clients` counts as this, as in Redis, so that a client can still raise it.
 const LEAST_CLIENT_BYTES: u64 = 128 * 1024;
-
-/// How keys are ranked, and when clients are evicted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Eviction {
-    /// `maxmemory-policy` is [`TINY_LFU`]. The settings then say `allkeys-lfu`.
-    pub is_tiny_lfu: bool,
-    /// `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm`. The settings then say the LRU policy for the same keys.
-    #[doc(hidden)]
-    pub is_lrm: bool,
-    /// `activedefrag`.
-    pub active_defrag: bool,
-    /// `lfu-log-factor`.
-    pub lfu_log_factor: u32,
-    /// `lfu-decay-time`, in minutes.
-    pub lfu_decay_time: u32,
-    /// `maxmemory-clients`.
-    pub clients: ClientMemory,
-}
 
 /// How much memory all clients may take. 0 is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,43 +15,6 @@ pub enum ClientMemory {
     Bytes(u64),
     /// So many percent of `maxmemory`.
     Percent(u64),
-}
-
-impl Default for Eviction {
-    fn default() -> Self {
-        Self {
-            is_tiny_lfu: false,
-            is_lrm: false,
-            active_defrag: true,
-            lfu_log_factor: 10,
-            lfu_decay_time: 1,
-            clients: ClientMemory::Bytes(0),
-        }
-    }
-}
-
-impl Eviction {
-    /// The value of `maxmemory-policy`, where the settings say `policy`.
-    #[doc(hidden)]
-    pub fn policy_name(self, policy: MaxmemoryPolicy) -> &'static str {
-        let further = FURTHER_POLICIES.iter().find(|(_, base)| *base == policy);
-        let further = further.filter(|_| self.is_tiny_lfu || self.is_lrm);
-        further.map_or(policy.name(), |(name, _)| name)
-    }
-
-    /// Takes a valid value of `maxmemory-policy`.
-    pub(crate) fn set_policy(&mut self, name: &str) {
-        self.is_tiny_lfu = name.eq_ignore_ascii_case(TINY_LFU);
-        self.is_lrm = !self.is_tiny_lfu && base_policy(name).is_some();
-    }
-}
-
-/// The policy that the settings say for a value that [`MaxmemoryPolicy`] lacks. It is also the nearest one that Redis 7 has.
-pub(crate) fn base_policy(name: &str) -> Option<MaxmemoryPolicy> {
-    let found = FURTHER_POLICIES
-        .iter()
-        .find(|(of, _)| of.eq_ignore_ascii_case(name));
-    found.map(|(_, base)| *base)
 }
 
 impl ClientMemory {

@@ -1,10 +1,11 @@
 //! `kevy.toml`: every line is looked at, whatever is wrong with the others.
 
 use super::credentials;
-use super::directive::{self, Row, rows};
+use super::directive::{self};
 use super::fault::{Origin, nearest, plain};
 use super::kind::Kind;
 use super::sources::{ConfigFile, Draft, key_of};
+use crate::internal::{Row, rows};
 use core::ops::Range;
 use std::collections::BTreeSet;
 use toml::de::{DeTable, DeValue};
@@ -60,9 +61,9 @@ impl Draft {
                 self.fault(lines.origin(line), problem, "save the file as UTF-8");
                 continue;
             }
-            match rows().find(|row| row.section() == section && row.key() == key.get_ref()) {
+            match rows().find(|row| row.section == section && row.key == key.get_ref()) {
                 Some(row) => self.set_from_toml(row, value.get_ref(), lines.origin(line)),
-                None if self.set_startup_key(
+                None if self.set_list_or_secret(
                     (section, key.get_ref()),
                     value.get_ref(),
                     lines.origin(line),
@@ -73,7 +74,7 @@ impl Draft {
     }
 
     fn set_from_toml(&mut self, row: Row, value: &DeValue<'_>, origin: Origin) {
-        if let Some(text) = row.text_of(value) {
+        if let Some(text) = toml_value_text(&row.kind, value) {
             self.set(row, &text, origin);
         } else {
             let found = format!("{} {}", article(value.type_str()), value.type_str());
@@ -89,9 +90,9 @@ impl Draft {
 
     fn unknown_at_top(&mut self, key: &str, is_section: bool, origin: Origin) {
         let problem = format!("{} is outside any section", plain(key));
-        let known = rows().find(|row| row.key() == key);
+        let known = rows().find(|row| row.key == key);
         let advice = match known {
-            Some(row) => format!("write it below [{}]", row.section()),
+            Some(row) => format!("write it below [{}]", row.section),
             None if is_section => format!("write [{key}] on a line of its own, once"),
             None => list_of_sections(),
         };
@@ -100,14 +101,14 @@ impl Draft {
 
     fn unknown_key(&mut self, section: &str, key: &str, origin: Origin) {
         let problem = format!("unknown key [{section}] {}", plain(key));
-        let here = rows().filter(|row| row.section() == section);
+        let here = rows().filter(|row| row.section == section);
         let secrets = credentials::NAMES
             .iter()
             .filter(|_| section == credentials::SECTION);
-        let here = here.map(Row::key).chain(secrets.map(|names| names[0]));
-        let elsewhere = rows().find(|row| row.key() == key && section != "metrics");
+        let here = here.map(|row| row.key).chain(secrets.map(|names| names[0]));
+        let elsewhere = rows().find(|row| row.key == key && section != "metrics");
         let advice = if let Some(row) = elsewhere {
-            format!("{} belongs below [{}]", row.key(), row.section())
+            format!("{} belongs below [{}]", row.key, row.section)
         } else if let Some(near) = nearest(key, here.clone()) {
             format!("did you mean {near}?")
         } else {
@@ -175,7 +176,7 @@ fn article(noun: &str) -> &'static str {
 }
 
 /// The value as a [`Kind`] reads it; `None` if TOML's type does not suit the kind.
-pub(super) fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
+fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
     match kind {
         Kind::Integer { .. } => integer_text(value),
         Kind::Memory { .. } => integer_text(value).or_else(|| value.as_str().map(Into::into)),

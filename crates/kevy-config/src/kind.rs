@@ -2,7 +2,8 @@
 //!
 //! The texts of [`Invalid`] are those of redis-server 7.0 wherever it has the case.
 
-use super::{OutputLimit, OutputLimits, Settings};
+use super::{OutputLimit, OutputLimits};
+use crate::compat::Settings;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,50 +1,14 @@
 //! `CONFIG GET` and `CONFIG SET` over the table. Texts equal those of redis-server 7.0.
 
 use super::constants::{CONSTANTS, Constant};
-use super::directive::{Live, Row, directives, rows};
+use super::directive::Live;
 use super::kind::Invalid;
-use super::{Configuration, Settings};
+pub use crate::compat::Change;
+use crate::internal::{Row, Settings, rows};
 use kevy_proto::resp::ErrorReply;
 
-/// The result of one `CONFIG SET`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// The settings from now on.
-    pub settings: Settings,
-    /// The settings that were named, by [`Row::name`] or [`Row::alias`].
-    pub names: Vec<&'static str>,
-}
-
 impl Settings {
-    /// The names and values that `CONFIG GET` replies with: each setting that one of the `patterns` matches, once, in the
-    /// order of the table.
-    ///
-    /// `matches(pattern, name)` is the glob match of `KEYS`; the patterns reach it in lower case, as the names are. Who asks for
-    /// a whole name gets it back as they wrote it.
-    pub fn config_get(
-        &self,
-        patterns: &[&[u8]],
-        matches: impl Fn(&[u8], &[u8]) -> bool,
-    ) -> Vec<(String, String)> {
-        Configuration::from(self.clone()).get_of(directives().map(Row::from), patterns, matches)
-    }
-
-    /// What `CONFIG SET` with these arguments (name, value, name, value, ...) changes: all of it or, on an error, nothing.
-    ///
-    /// # Errors
-    /// The error reply.
-    pub fn config_set(&self, arguments: &[&[u8]]) -> Result<Change, ErrorReply> {
-        let mut changed = Configuration::from(self.clone());
-        let names = changed.set_of(&directives().map(Row::from), arguments)?;
-        Ok(Change {
-            settings: changed.settings,
-            names,
-        })
-    }
-}
-
-impl Configuration {
-    /// As [`Settings::config_get`], with every setting. A password may be any bytes.
+    /// The names and values that `CONFIG GET` replies with. `matches(pattern, name)` is the glob match of `KEYS`. A password may be any bytes.
     pub fn config_get(
         &self,
         patterns: &[&[u8]],
@@ -56,7 +20,7 @@ impl Configuration {
                 .any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
         };
         let secrets = self
-            .startup
+            .replication
             .credentials
             .iter()
             .filter(|(name, _)| is_wanted(name));
@@ -73,13 +37,13 @@ impl Configuration {
     /// The error reply. Nothing has changed then.
     pub fn config_set(&mut self, arguments: &[&[u8]]) -> Result<Vec<&'static str>, ErrorReply> {
         let (mut changed, mut arguments) = (self.clone(), arguments.to_vec());
-        changed.startup.credentials.extract(&mut arguments)?;
+        changed.replication.credentials.extract(&mut arguments)?;
         let names = changed.set_of(&rows(), &arguments)?;
         *self = changed;
         Ok(names)
     }
 
-    fn get_of(
+    pub(crate) fn get_of(
         &self,
         rows: impl Iterator<Item = Row> + Clone,
         patterns: &[&[u8]],
@@ -102,12 +66,12 @@ impl Configuration {
             .filter(|constant| {
                 asked_for(constant.name) || !constant.is_hidden && wanted(constant.name)
             });
-        rows.map(|(name, row)| (as_written(name), row.redis_text(self, name)))
+        rows.map(|(name, row)| (as_written(name), row.config_text(self, name)))
             .chain(constants.map(|constant| (as_written(constant.name), constant.value.into())))
             .collect()
     }
 
-    fn set_of(
+    pub(crate) fn set_of(
         &mut self,
         rows: &(impl Iterator<Item = Row> + Clone),
         arguments: &[&[u8]],
@@ -181,16 +145,16 @@ impl Target {
 
     fn live(&self) -> Live {
         match self {
-            Self::Directive(row, _) => row.live(),
+            Self::Directive(row, _) => row.live,
             Self::Constant(constant) => constant.live,
         }
     }
 
-    fn set(&self, all: &mut Configuration, value: &str) -> Result<(), String> {
+    fn set(&self, all: &mut Settings, value: &str) -> Result<(), String> {
         let same = match self {
             Self::Directive(row, name) => {
-                let before = row.redis_text(all, row.name());
-                if matches!(row.live(), Live::Fixed(_)) && before == value {
+                let before = row.config_text(all, row.name);
+                if matches!(row.live, Live::Fixed(_)) && before == value {
                     return Ok(());
                 }
                 if row.is_switch() && !is_yes_or_no(value) {
@@ -198,9 +162,9 @@ impl Target {
                 }
                 let is_empty_size = row.is_size() && value.is_empty();
                 let value = row.in_own_units(if is_empty_size { "0" } else { value }, name);
-                let set = row.set(&mut all.settings, &mut all.startup, &value);
+                let set = row.set(all, &value);
                 set.map_err(|invalid| invalid.to_string())?;
-                before == row.redis_text(all, row.name())
+                before == row.config_text(all, row.name)
             }
             Self::Constant(constant) => {
                 constant.judge(value)?;
@@ -230,6 +194,7 @@ pub fn failed(name: &str, reason: &str) -> ErrorReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Settings, directives};
 
     fn set(arguments: &[&str]) -> Result<Change, ErrorReply> {
         let arguments: Vec<&[u8]> = arguments.iter().map(|a| a.as_bytes()).collect();

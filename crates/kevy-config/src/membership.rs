@@ -1,7 +1,8 @@
 //! `[cluster] node_id` and `peers`: who elects the primary.
 
+use super::ReplicationRole;
 use super::sources::Draft;
-use super::{ReplicationRole, Settings};
+use crate::internal::Settings;
 use kevy_elect::{Membership, MembershipFault};
 use kevy_proto::election::NodeId;
 use kevy_scope::{Duties, ScopeFault, ScopeTable};

@@ -8,7 +8,7 @@ pub const NAME: &str = "metrics-listen";
 impl Draft {
     pub(super) fn check_metrics_port(&mut self) {
         let port = self.settings.server.port;
-        let listen = self.startup.metrics_listen;
+        let listen = self.settings.metrics.listen;
         if port != 0 && listen.is_some_and(|address| address.port() == port) {
             self.fault(
                 self.origin_of(&["port"]),

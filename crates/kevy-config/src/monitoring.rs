@@ -1,44 +1,14 @@
 //! `[monitoring]`: slow commands, latencies, notifications.
 
 use super::kind::Invalid;
-use kevy_engine::EventClasses;
-
-/// `[monitoring]`. Each field is documented by its row in the table of directives.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    missing_docs,
-    reason = "the row of each field says what it means, and is what users read"
-)]
-pub struct Monitoring {
-    /// In microseconds; negative: nothing is logged.
-    pub slowlog_log_slower_than: i64,
-    pub slowlog_max_len: u64,
-    /// In milliseconds; 0: off.
-    pub latency_monitor_threshold: u64,
-    pub latency_tracking: bool,
-    pub latency_tracking_info_percentiles: Vec<Percentile>,
-    pub notify_keyspace_events: EventClasses,
-}
-
-impl Default for Monitoring {
-    fn default() -> Self {
-        Self {
-            slowlog_log_slower_than: 10_000,
-            slowlog_max_len: 128,
-            latency_monitor_threshold: 0,
-            latency_tracking: true,
-            latency_tracking_info_percentiles: [50.0, 99.0, 99.9].map(Percentile::new).into(),
-            notify_keyspace_events: EventClasses::NONE,
-        }
-    }
-}
+pub use crate::compat::Monitoring;
 
 /// A percentile from 0 to 100. Compares by its bits: it is no NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Percentile(u64);
 
 impl Percentile {
-    fn new(value: f64) -> Self {
+    pub(crate) fn new(value: f64) -> Self {
         Self(value.to_bits())
     }
 

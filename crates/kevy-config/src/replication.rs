@@ -1,7 +1,8 @@
 //! `[replication]`: what this node is to others, where its replicas connect, what it demands of them.
 
-use super::Settings;
 use super::kind::Invalid;
+pub use crate::compat::Replication;
+use crate::internal::Settings;
 
 /// From the port to the replication port of shard 0, unless it is set.
 #[doc(hidden)]
@@ -21,48 +22,6 @@ named_choices! {
         Primary = "primary",
         /// The node follows another.
         Replica = "replica",
-    }
-}
-
-/// `[replication]`. Each field is documented by its row in the table of directives.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(
-    missing_docs,
-    reason = "the row of each field says what it means, and is what users read"
-)]
-pub struct Replication {
-    pub role: ReplicationRole,
-    /// 0: see [`Settings::replication_port_base`].
-    pub listen_port_base: u16,
-    /// `host:port`, the port being the primary's `listen_port_base`, or `redis://host:port`; set if and only if the node is a replica.
-    pub upstream: Option<String>,
-    /// In bytes.
-    pub replication_buffer_size: u64,
-    pub reconnect_window_ms: u64,
-    /// Always true once resolved.
-    pub replica_read_only: bool,
-    /// In milliseconds; 0 allows any staleness.
-    pub replica_max_staleness_ms: u64,
-    /// 0: none.
-    pub min_replicas_to_write: u32,
-    pub min_replicas_max_lag_ms: u64,
-    pub single_source: bool,
-}
-
-impl Default for Replication {
-    fn default() -> Self {
-        Self {
-            role: ReplicationRole::Standalone,
-            listen_port_base: 0,
-            upstream: None,
-            replication_buffer_size: 256 << 20,
-            reconnect_window_ms: 60_000,
-            replica_read_only: true,
-            replica_max_staleness_ms: 0,
-            min_replicas_to_write: 0,
-            min_replicas_max_lag_ms: 10_000,
-            single_source: false,
-        }
     }
 }
 

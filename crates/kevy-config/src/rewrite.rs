@@ -1,44 +1,42 @@
 //! `CONFIG REWRITE`: the settings in force, written into the configuration file that is there. Comments, order and what
 //! says the same already stay as they are.
 
-use super::directive::{Row, rows};
-use super::{ConfigFile, Configuration, Inputs, Settings, redis};
+use super::{ConfigFile, Inputs, redis};
+pub use crate::compat::rewritten;
+use crate::internal::{Configuration, Row, Settings, rows};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
-/// The text of a configuration file, changed so that it gives `settings`.
-///
-/// Only what the file would give otherwise is written: a value that is the same in another notation stays, and so does a
-/// missing one that is the default. `threads = 0` stays, since it gives what the machine has.
-///
-/// # Errors
-/// If the text is no configuration file any more, or the new one would not give the settings.
-pub fn rewritten(text: &str, settings: &Settings) -> Result<String, String> {
-    Configuration::new(settings.clone(), resolved(text, settings)?.startup).rewritten(text)
-}
-
-impl Configuration {
-    /// As [`rewritten`], with every setting.
+impl Settings {
+    /// The text of a configuration file, changed so that it gives these settings.
+    ///
+    /// Only what the file would give otherwise is written: a value that is the same in another notation stays, and so does a
+    /// missing one that is the default. `threads = 0` stays, since it gives what the machine has.
     ///
     /// # Errors
-    /// If the old text is invalid, or the new one would not give these settings.
+    /// If the text is no configuration file any more, or the new one would not give the settings.
     pub fn rewritten(&self, text: &str) -> Result<String, String> {
-        if self.startup.has_include_flag {
+        if self.launch.has_include_flag {
             return Err(
                 "--include names further files; convert all with `kevy check-config`".into(),
             );
         }
         let text = if redis::is_redis_conf(&file_of(text)) {
-            redis::rewritten(text, self)?
+            redis::rewritten_conf(text, self)?
         } else {
             rewritten_toml(text, self)?
         };
-        let text = self.startup.credentials.rewritten(&text)?;
-        let after = resolved(&text, &self.settings)?;
+        let text = self.replication.credentials.rewritten(&text)?;
+        let mut after = resolved(&text, self)?;
         let differing = rows().find(|row| row.toml_text(&after) != row.toml_text(self));
-        if differing.is_none() && after.settings == self.settings {
+        // These fields have no rows of their own, so they take no part in the comparison.
+        after.launch = self.launch;
+        (after.server.optional_addresses).clone_from(&self.server.optional_addresses);
+        (after.persistence.redis_files).clone_from(&self.persistence.redis_files);
+        (after.replication.credentials).clone_from(&self.replication.credentials);
+        if differing.is_none() && after == *self {
             return Ok(text);
         }
-        let name = differing.map_or("settings", Row::name);
+        let name = differing.map_or("settings", |row| row.name);
         Err(format!(
             "the rewritten file would not load with the same {name}"
         ))
@@ -46,13 +44,13 @@ impl Configuration {
 }
 
 /// `before` is what the file gives if the machine has as many cores as there are threads.
-pub(super) fn must_write(row: Row, wanted: &Configuration, before: &Configuration) -> bool {
+pub(super) fn must_write(row: Row, wanted: &Settings, before: &Settings) -> bool {
     row.toml_text(wanted) != row.toml_text(before)
-        || (row.name() == "threads" && wanted.startup.overrides_threads)
+        || (row.name == "threads" && wanted.launch.overrides_threads)
 }
 
-fn rewritten_toml(text: &str, wanted: &Configuration) -> Result<String, String> {
-    let before = resolved(text, &wanted.settings)?;
+fn rewritten_toml(text: &str, wanted: &Settings) -> Result<String, String> {
+    let before = resolved(text, wanted)?;
     let mut document: DocumentMut = text.parse().map_err(|_| "not TOML".to_owned())?;
     for row in rows() {
         let value = row.toml_text(wanted);
@@ -95,7 +93,7 @@ pub(super) fn file_of(text: &str) -> ConfigFile {
 }
 
 /// What a file gives, on this machine.
-pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Configuration, String> {
+pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
     if redis::has_includes(text) {
         return Err("the file includes others; convert it with `kevy check-config`".into());
     }
@@ -106,30 +104,31 @@ pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Configuration,
     Configuration::resolve(&inputs, usize::from(settings.server.threads), &|_| {
         Err("no file is read here".into())
     })
+    .map(|resolved| resolved.settings)
     .map_err(|faults| faults.first().map(ToString::to_string).unwrap_or_default())
 }
 
 /// Writes one value, or takes it out; what stands around it stays.
 fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<(), String> {
     let section = document
-        .entry(row.section())
+        .entry(row.section)
         .or_insert(Item::Table(Table::new()))
         .as_table_like_mut()
-        .ok_or_else(|| format!("{} is not a section", row.section()))?;
+        .ok_or_else(|| format!("{} is not a section", row.section))?;
     let Some(literal) = value else {
-        section.remove(row.key());
+        section.remove(row.key);
         return Ok(());
     };
     let mut value: Value = literal
         .parse()
         .map_err(|_| format!("{literal} is not a TOML value"))?;
-    match section.get_mut(row.key()).and_then(Item::as_value_mut) {
+    match section.get_mut(row.key).and_then(Item::as_value_mut) {
         Some(old) => {
             *value.decor_mut() = old.decor().clone();
             *old = value;
         }
         None => {
-            section.insert(row.key(), Item::Value(value));
+            section.insert(row.key, Item::Value(value));
         }
     }
     Ok(())
@@ -139,10 +138,10 @@ fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<()
 mod tests {
     use super::super::kind::Kind;
     use super::*;
-    use crate::{Directive, directives};
+    use crate::{Directive, Settings, directives};
 
     fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
-        super::resolved(text, settings).map(|all| all.settings)
+        super::resolved(text, &settings.into()).map(|live| Settings::from(&live))
     }
 
     /// A value that the row does not have by default.
@@ -289,23 +288,24 @@ mod tests {
                 flags: flags.map(|(name, value)| (name, value.into())).into(),
                 ..Inputs::default()
             };
-            let mut wanted = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new())).unwrap();
+            let mut wanted = Configuration::resolve(&inputs, 2, &|_| Ok(Vec::new()))
+                .unwrap()
+                .settings;
             let changes = "shutdown-timeout 7 stop-writes-on-bgsave-error no masterauth secret scrub-rate 2mb \
                 lfu-log-factor 3 lfu-decay-time 0 maxmemory-clients 5% activedefrag no maxmemory-policy allkeys-tinylfu";
             wanted
                 .config_set(&changes.split(' ').map(str::as_bytes).collect::<Vec<_>>())
                 .unwrap();
-            let after =
-                super::resolved(&wanted.rewritten(text).unwrap(), &wanted.settings).unwrap();
-            let all = |of: &Configuration| of.config_get(&[b"*"], |_, _| true);
+            let after = super::resolved(&wanted.rewritten(text).unwrap(), &wanted).unwrap();
+            let all = |settings: &super::Settings| settings.config_get(&[b"*"], |_, _| true);
             assert_eq!(all(&after), all(&wanted));
             assert_eq!(
                 after.config_get(&[b"bind"], |pattern, name| pattern == name)[0].1,
                 b"127.0.0.1 -::1"
             );
-            assert_eq!(after.startup.credentials.password(), b"secret");
-            for row in rows().skip(directives().count()) {
-                assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name());
+            assert_eq!(after.replication.credentials.password(), b"secret");
+            for row in rows().filter(|row| Directive::by_name(row.name.as_bytes()).is_none()) {
+                assert_ne!(row.toml_text(&after), row.default_toml(), "{}", row.name);
             }
         }
     }

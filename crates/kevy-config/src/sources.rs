@@ -1,11 +1,11 @@
 //! From text to [`Settings`]: the file, then the environment, then the flags, each overriding what came before; then the
 //! rules that bind several settings together. Faults are gathered on the way, never reported one by one.
 
-use super::directive::{Row, rows};
 use super::fault::{Fault, Origin, nearest, plain, quoted};
 use super::kind::Invalid;
 use super::redis::{self, Said};
-use super::{Configuration, Include, MAX_SHARDS, Settings, Startup};
+use super::{Include, MAX_SHARDS};
+use crate::internal::{Row, Settings, rows};
 use std::collections::BTreeMap;
 
 /// What the user wrote, as text.
@@ -29,23 +29,10 @@ pub struct ConfigFile {
     pub text: String,
 }
 
-impl Settings {
-    /// The settings that `inputs` ask for on a machine with `usable_cores` cores.
-    ///
-    /// # Errors
-    /// Every fault of the inputs: syntax, unknown names, impossible values, values that do not go together. A fault in a
-    /// value that another source overrides is reported all the same.
-    pub fn resolve(inputs: &Inputs, usable_cores: usize) -> Result<Self, Vec<Fault>> {
-        let include = |_: &str| Err("no file is read here".into());
-        Configuration::resolve(inputs, usable_cores, &include).map(|resolved| resolved.settings)
-    }
-}
-
 /// Settings in the making.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) settings: Settings,
-    pub(super) startup: Startup,
     pub(super) faults: Vec<Fault>,
     pub(super) warnings: Vec<Fault>,
     pub(super) said: Said,
@@ -84,9 +71,9 @@ impl Draft {
 
     /// As [`Draft::set`]; a fault calls the directive `name`.
     pub(super) fn set_as(&mut self, row: Row, name: &str, text: &str, origin: Origin) {
-        match row.set(&mut self.settings, &mut self.startup, text) {
+        match row.set(&mut self.settings, text) {
             Ok(()) => {
-                self.origins.insert(row.name(), origin);
+                self.origins.insert(row.name, origin);
             }
             Err(Invalid::Because(reason)) => {
                 let reason = reason.trim_end_matches('.');
@@ -104,7 +91,7 @@ impl Draft {
 
     /// Notes that a directive cannot be what was `found`.
     pub(super) fn refuse(&mut self, row: Row, name: &str, found: &str, origin: Origin) {
-        self.faulty.push(row.name());
+        self.faulty.push(row.name);
         let problem = format!("{name} cannot be {found}");
         self.fault(origin, problem, format!("give {}", row.expects()));
     }
@@ -137,7 +124,7 @@ impl Draft {
         for (name, value) in ours.filter(|(name, value)| !is_foreign(name, value)) {
             let origin = Origin::Environment(plain(name));
             let redis_name = name["KEVY_".len()..].replace('_', "-").to_ascii_lowercase();
-            match rows().find(|row| row.env() == Some(name)) {
+            match rows().find(|row| row.env == Some(name)) {
                 Some(row) => self.set(row, value, origin),
                 None if redis::is_known(&redis_name) && *name == variable(&redis_name) => {
                     self.set_by_name(&redis_name, value, origin);
@@ -148,8 +135,8 @@ impl Draft {
     }
 
     fn unknown_variable(&mut self, name: &str, origin: Origin) {
-        let own = rows().filter_map(Row::env).map(String::from);
-        let known: Vec<String> = own.chain(rows().map(|row| variable(row.name()))).collect();
+        let own = rows().filter_map(|row| row.env).map(String::from);
+        let known: Vec<String> = own.chain(rows().map(|row| variable(row.name))).collect();
         let known = known.iter().map(|name| name.trim_start_matches("KEVY_"));
         let advice = nearest(name.trim_start_matches("KEVY_"), known).map_or_else(
             || "unset it; docs/CONFIGURATION.md lists the variables".into(),
@@ -162,7 +149,7 @@ impl Draft {
     fn read_flags(&mut self, flags: &[(&'static str, String)]) {
         for (flag, value) in flags.iter().filter(|(flag, _)| *flag != redis::INCLUDE) {
             let origin = Origin::Flag((*flag).into());
-            match rows().find(|row| row.flag() == Some(flag)) {
+            match rows().find(|row| row.flag == Some(flag)) {
                 Some(row) => self.set(row, value, origin),
                 None if redis::is_known(flag) => {
                     self.set_by_name(flag, value, Origin::Flag(format!("--{flag}")));
@@ -175,7 +162,7 @@ impl Draft {
 
 /// A row as it stands in `kevy.toml`.
 pub(super) fn key_of(row: Row) -> String {
-    format!("[{}] {}", row.section(), row.key())
+    format!("[{}] {}", row.section, row.key)
 }
 
 /// The environment variable for a name of `CONFIG`.

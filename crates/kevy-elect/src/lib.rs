@@ -1,5 +1,8 @@
 //! Elections by a majority of a static table of members. The machine that kevy runs is internal, in the module `group`.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To form a group, set `[cluster] peers`
+//! of a server. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! * [`Membership`]: who the members are, and how many are a quorum.
 //! * [`Reconfiguration`]: how they agree to add or remove one.
 //! * [`Timing`]: the timeouts, and the rule that ties lease, silence and clock drift together.

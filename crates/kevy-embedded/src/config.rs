@@ -7,6 +7,7 @@ use crate::writer::BACKLOG_BYTES;
 use crate::{KevyError, KevyResult};
 pub use kevy_engine::keyspace::EvictionPolicy;
 use kevy_engine::keyspace::Partition;
+use kevy_engine::keyspace::Policy;
 use kevy_proto::replication::MAX_REPLICA_ID_BYTES;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ pub enum AppendFsync {
 pub struct Config {
     pub(crate) shards: Option<usize>,
     pub(crate) max_memory_bytes: u64,
-    pub(crate) eviction: EvictionPolicy,
+    pub(crate) eviction: Policy,
     pub(crate) reaper_interval: Option<Duration>,
     pub(crate) reaper_samples: usize,
     pub(crate) data_dir: Option<PathBuf>,
@@ -88,7 +89,7 @@ impl Default for Config {
         Self {
             shards: None,
             max_memory_bytes: 0,
-            eviction: EvictionPolicy::NoEviction,
+            eviction: Policy::NoEviction,
             reaper_interval: Some(REAPER_INTERVAL),
             reaper_samples: REAPER_SAMPLES,
             data_dir: None,
@@ -164,7 +165,7 @@ impl Config {
     /// ```
     #[must_use]
     pub fn with_eviction(mut self, policy: EvictionPolicy) -> Self {
-        self.eviction = policy;
+        self.eviction = policy.into();
         self
     }
 

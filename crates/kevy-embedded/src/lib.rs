@@ -1,5 +1,7 @@
 //! A kevy store inside of your process: the server's engine, without the server.
 //!
+//! **Offered to users:** everything that is documented here. Later releases keep it working.
+//!
 //! ```
 //! use kevy_embedded::{Config, Store};
 //! use std::time::Duration;

@@ -5,7 +5,7 @@ use crate::core::random;
 use crate::log::Pending;
 use crate::{KevyError, KevyResult};
 use bytes::BytesMut;
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Partition};
+use kevy_engine::keyspace::{ExpiryMode, Partition, Policy};
 use kevy_engine::{Command, Context, Effects, Keyspace, Wait, executor};
 use kevy_log::epochs::Records;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
@@ -63,7 +63,7 @@ impl Shard {
         let seed = random();
         let shard = |index| {
             let mut shard = Self::new(seed, Partition { index, count }, mode, wants_effects);
-            shard.keyspace.track_access_for(config.eviction);
+            shard.keyspace.set_policy(config.eviction);
             shard
         };
         (0..count).map(shard).collect()
@@ -125,17 +125,17 @@ impl Shard {
     }
 
     /// Evicts keys until `limit_bytes` is kept; says whether it is.
-    pub(crate) fn make_room(&mut self, limit_bytes: u64, policy: EvictionPolicy, now: Now) -> bool {
+    pub(crate) fn make_room(&mut self, limit_bytes: u64, policy: Policy, now: Now) -> bool {
         let mut evicted = 0;
         while evicted < EVICTIONS_PER_COMMAND {
             let own_bytes = self.keyspace.own_usage().bytes as u64;
             if own_bytes <= limit_bytes {
                 return true;
             }
-            let Some(victims) = self.keyspace.choose_victims(policy, now) else {
+            let Some(victims) = self.keyspace.sample_victims(policy, now) else {
                 return false;
             };
-            let bytes = own_bytes - limit_bytes + EvictionPolicy::headroom_bytes(limit_bytes);
+            let bytes = own_bytes - limit_bytes + Policy::headroom_bytes(limit_bytes);
             evicted += (self
                 .keyspace
                 .evict_victims(&victims, bytes, &mut self.effects))

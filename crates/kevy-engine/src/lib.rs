@@ -1,5 +1,8 @@
 //! What a key holds and what a command does to it.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To keep data in your own process, use
+//! `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! The engine is one shard's data: a [`Keyspace`] and the commands over it. It knows no socket, no clock, no other shard:
 //! a [`Context`] brings the time, the keys, a place for the reply and a place for the effects.
 //!

@@ -1,5 +1,9 @@
 //! The log of a node: what it did, on its way to the disk and back from it.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To keep data on disk from your own
+//! process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any
+//! release.
+//!
 //! Pure machines again: they say what is to be written, synced or read, and are told how that ended. The host does it
 //! beside the shard's turns. Decision record 0008 tells why the log looks as it does; `kevy_proto::log` draws its bytes.
 

@@ -1,5 +1,8 @@
 //! The parts of a member of a group that the server and the embedded store share.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To join a group from your own process,
+//! use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! * [`Router`] says whether a command may run here, by the last [`kevy_scope::View`].
 //! * [`KeepAlives`] renew leases while a slow command holds up the heartbeats.
 //! * [`Member`], [`Feeds`] and [`Recorder`] run the protocol of earlier releases, which kevy no longer uses.

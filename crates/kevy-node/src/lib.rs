@@ -1,5 +1,9 @@
 //! The whole kevy server without an operating system.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To run a server, start `kevy`; for a
+//! store in your own process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may
+//! change in any release.
+//!
 //! One [`shard::Shard`] is one core's data plane: sessions, routing, its part of the keys, its part in transactions. It is a
 //! pure machine: bytes, messages and the time come in through `handle_*`, replies and messages go out through `poll_*`.
 //! [`drive::drive`] joins it to a [`host`].
@@ -32,11 +36,20 @@ mod store;
 pub use base::events;
 pub use base::process;
 pub use clients::{pause, reply_order, session, subscriptions, tracking};
-pub use exec::{command_table, commands, message, observation, query, restart};
+pub use compat::message;
+pub use exec::{command_table, commands, observation, query, restart};
 pub use kevy_config as settings;
 pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, healing, host, switching};
 pub use store::lock_table;
+
+/// What kevy's own hosts use in place of released types. These items may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::base::{ShardConfig, Tuning};
+    pub use crate::exec::Message;
+    pub use crate::shard::mesh::{Host, Mesh};
+}
 
 /// Counters of one shard. `INFO` adds those of all shards up.
 pub mod stats {

@@ -1,5 +1,8 @@
 //! Replication of a node's log, as machines that are given bytes and the time and hand back what to do.
 //!
+//! **Offered to users:** [`ReplicaClient`], which reads a server's stream of writes. What else earlier releases made public
+//! keeps working. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! * [`Source`]: the primary's side of the stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
 //!   which is also the send buffer of every replica.
 //! * [`Sink`]: the replica's side of the stream: when to connect, what to say, what to apply, and when to begin anew.

@@ -1,5 +1,8 @@
 //! Which member writes which prefix of keys.
 //!
+//! **Offered to users:** only what earlier releases made public, which keeps working. To use scopes, set `[cluster] scopes`
+//! of a server. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//!
 //! * [`ScopeTable`]: the setting `scopes`, and the scope of a key.
 //! * [`View`]: who answers what, for shards: one look before a write is carried out, and one before its reply leaves.
 //! * [`Ownership`]: the protocol of earlier releases, which kevy no longer uses.

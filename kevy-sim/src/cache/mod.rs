@@ -16,7 +16,8 @@ use crate::trace::Trace;
 use crate::turmoil_host::{Crash, DiskFaults, Node, NodeClock, Seat, replication_port};
 use crate::world::{TaskSet, World, WorldConfig, simulated_time, sleep, timeout};
 use crate::{events, node_log};
-use kevy_node::settings::{MaxmemoryPolicy, ReplicationRole};
+use kevy_node::settings::ReplicationRole;
+use kevy_node::settings::internal::Policy;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::cell::{Cell, RefCell};
@@ -37,6 +38,17 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(90);
 const EVICTS_WITHIN: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// The policies that a seed chooses from. A change here gives every seed another run.
+const POLICIES: [Policy; 7] = [
+    Policy::VolatileLru,
+    Policy::VolatileLfu,
+    Policy::VolatileRandom,
+    Policy::VolatileTtl,
+    Policy::AllKeysLru,
+    Policy::AllKeysLfu,
+    Policy::AllKeysRandom,
+];
+
 /// Whether a seed with replication runs this scene.
 pub fn is_chosen(options: &Options) -> bool {
     options.replication.is_some() && options.seed >= FIRST_SEED && options.seed % 17 < 4
@@ -45,7 +57,7 @@ pub fn is_chosen(options: &Options) -> bool {
 /// What all that take part in one simulation share.
 struct Play {
     context: Context,
-    policy: MaxmemoryPolicy,
+    policy: Policy,
     /// Nothing goes wrong any more, and clients end.
     is_over: Cell<bool>,
     /// The audit waits for a restart.
@@ -73,10 +85,7 @@ pub(crate) fn simulate(mut options: Options, run: &Run) -> Report {
     // Byte by byte, the clients would not fill the cache.
     (options.chunk_bytes, options.socket_bytes) = (options.chunk_bytes.max(400), 1 << 16);
     let mut rng = Rng::from_seed(options.seed ^ 0xcac4e);
-    let policy = pick(
-        &mut rng,
-        &MaxmemoryPolicy::ALL[..MaxmemoryPolicy::NoEviction as usize],
-    );
+    let policy = pick(&mut rng, &POLICIES);
     let context = Context {
         clock: NodeClock::new(options.drift_ppm, options.unix_offset_millis),
         options: Rc::new(options),
@@ -121,7 +130,7 @@ pub(crate) fn simulate(mut options: Options, run: &Run) -> Report {
     Report::new(&context, play.violation.take().or(failed), simulated)
 }
 
-fn start(seat: Seat, name: &'static str, policy: MaxmemoryPolicy) -> crate::turmoil_host::Running {
+fn start(seat: Seat, name: &'static str, policy: Policy) -> crate::turmoil_host::Running {
     let mut settings = seat.options.settings();
     (settings.server.maxmemory, settings.server.maxmemory_policy) = (MAXMEMORY_BYTES, policy);
     settings.replication.role = ReplicationRole::Primary;

@@ -35,12 +35,13 @@ use connection::{Connection, Inbox};
 use kevy_elect::Memory;
 use kevy_node::election::{MemberConfig, is_of_election, read_ballot};
 use kevy_node::host::{Clock, Entropy};
+use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
 use kevy_node::scopes::{ScopesConfig, read_scopes};
-use kevy_node::settings::{Settings, Startup};
-use kevy_node::shard::{GroupMemory, Shard, ShardConfig};
+use kevy_node::settings::internal::Settings;
+use kevy_node::shard::{GroupMemory, Shard};
 use kevy_proto::election::Envelope;
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
@@ -84,9 +85,12 @@ impl Seat {
     /// Runs one of kevy's shards, as in production but for its host. `configure` changes what a simulation wants otherwise.
     pub(crate) fn run(
         mut self,
-        settings: Settings,
+        mut settings: Settings,
         configure: impl FnOnce(&mut ShardConfig),
     ) -> Running {
+        if self.host.is_scrubbed() {
+            settings.persistence.scrub_rate = FAST_SCRUB_RATE;
+        }
         let mut config = ShardConfig {
             id: self.shard,
             settings: Arc::new(settings),
@@ -100,14 +104,10 @@ impl Seat {
             },
             election: self.memory.map(MemberConfig::new),
             scopes: self.scopes.map(ScopesConfig::new),
+            tuning: Tuning::SMALL,
         };
         configure(&mut config);
-        let mut shard = Shard::with_memory(config, self.host.group_memory());
-        if self.host.is_scrubbed() {
-            let mut startup = Startup::default();
-            startup.scrub_rate = FAST_SCRUB_RATE;
-            shard.set_startup(startup);
-        }
+        let mut shard = Shard::create(config, self.host.group_memory());
         if let Some(archive) = self.host.archive() {
             shard.set_archive(archive);
         }

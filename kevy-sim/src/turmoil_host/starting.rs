@@ -3,10 +3,11 @@
 use super::Node;
 use crate::scopes::ScopesOptions;
 use crate::world::simulated_time;
-use kevy_node::healing::{DataSource, set_damage_aside};
+use kevy_node::healing::{DataSource, set_damaged_files_aside};
 use kevy_node::restart::Restart;
-use kevy_node::settings::{HandbackChoice, Settings, Startup};
-use kevy_node::switching::{prepare_restart, resume_scopes};
+use kevy_node::settings::HandbackChoice;
+use kevy_node::settings::internal::Settings;
+use kevy_node::switching::{prepare_restart, resume_removed_scopes};
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
 use std::io;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ impl Node {
         let Some(disk) = self.disk.as_ref().filter(had_scopes) else {
             return Ok(());
         };
-        resume_scopes(&mut disk.reliable(), settings)
+        resume_removed_scopes(&mut disk.reliable(), settings)
             .await
             .map_err(io::Error::other)?;
         if settings.cluster.scopes.is_some() {
@@ -39,7 +40,7 @@ impl Node {
                 .await
                 .map_err(io::Error::other)?;
         }
-        if restart.settings().cluster.scopes.is_none() {
+        if restart.next_settings().cluster.scopes.is_none() {
             Rc::make_mut(&mut self.options).scopes = None;
         }
         Ok(())
@@ -55,8 +56,8 @@ impl Node {
         } else {
             DataSource::ScopeMembers
         };
-        let (startup, unix_ms) = (Startup::default(), simulated_time().as_millis() as i64);
-        let aside = set_damage_aside(&mut disk.reliable(), source, &startup, unix_ms).await;
+        let (settings, unix_ms) = (Settings::default(), simulated_time().as_millis() as i64);
+        let aside = set_damaged_files_aside(&mut disk.reliable(), source, &settings, unix_ms).await;
         aside.map_err(io::Error::other)?.ok_or(error)?;
         // Only now: a crash may come in between.
         disk.has_rotted.set(false);

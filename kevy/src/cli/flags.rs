@@ -2,14 +2,36 @@
 //! reported together with all other faults.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use kevy_node::settings::internal::{Row, rows};
 use kevy_node::settings::kind::Kind;
-use kevy_node::settings::{Directive, Row, directives, redis, rows};
+use kevy_node::settings::redis;
 use std::ffi::OsString;
 
 /// Stands for every `--tls-*`: they are all refused alike.
 const TLS: &str = "tls-*";
 /// The flags that may say that TLS is off.
 const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
+/// The settings whose flag may be given more than once. The last value counts.
+const REPEATABLE: &[&str] = &[
+    "activedefrag",
+    "adaptive-shards",
+    "assumed-cores",
+    "cluster-node-local",
+    "databases",
+    "dbfilename",
+    "enable-debug-command",
+    "history-max-size",
+    "history-seconds",
+    "lfu-decay-time",
+    "lfu-log-factor",
+    "maxmemory-clients",
+    "metrics-listen",
+    "pin-shards",
+    "replica-priority",
+    "scrub-rate",
+    "shutdown-timeout",
+    "stop-writes-on-bgsave-error",
+];
 
 /// The flags that were given, with their values: kevy's own with their dashes, Redis's names without.
 #[derive(Debug)]
@@ -17,7 +39,7 @@ pub(super) struct DirectiveFlags(pub(super) Vec<(&'static str, String)>);
 
 /// The names of a row that are not its own flag.
 fn redis_names(row: Row) -> impl Iterator<Item = &'static str> {
-    let own = row.flag().map(|flag| flag.trim_start_matches('-'));
+    let own = row.flag.map(|flag| flag.trim_start_matches('-'));
     row.names().filter(move |name| Some(*name) != own)
 }
 
@@ -28,13 +50,12 @@ fn other_names() -> impl Iterator<Item = &'static str> {
 impl Args for DirectiveFlags {
     fn augment_args(mut command: Command) -> Command {
         for row in rows() {
-            let directive = Directive::by_name(row.name().as_bytes());
-            command = command.args(directive.and_then(|of| Some(own_argument(of, of.flag?))));
+            command = command.args(row.flag.map(|flag| own_argument(row, flag)));
             for name in redis_names(row) {
-                let arg = argument(name).help(help(row)).hide(name != row.name());
-                let may_repeat = directive.is_none().then_some(name);
+                let arg = argument(name).help(help(row)).hide(name != row.name);
+                let may_repeat = REPEATABLE.contains(&row.name).then_some(name);
                 command = command.arg(
-                    arg.conflicts_with_all(row.flag())
+                    arg.conflicts_with_all(row.flag)
                         .overrides_with_all(may_repeat),
                 );
             }
@@ -76,7 +97,7 @@ impl FromArgMatches for DirectiveFlags {
             );
             Some((id, values.join(" ")))
         };
-        let ids = rows().flat_map(|row| row.flag().into_iter().chain(redis_names(row)));
+        let ids = rows().flat_map(|row| row.flag.into_iter().chain(redis_names(row)));
         let paths = matches
             .get_many::<String>(redis::INCLUDE)
             .into_iter()
@@ -111,14 +132,11 @@ fn argument(id: &'static str) -> Arg {
         .allow_negative_numbers(true)
 }
 
-fn own_argument(row: &'static Directive, flag: &'static str) -> Arg {
-    let arg = argument(flag).help(help(row.into()));
+fn own_argument(row: Row, flag: &'static str) -> Arg {
+    let arg = argument(flag).help(help(row));
     match (&row.kind, row.implied_value()) {
         (_, Some("false")) => arg
-            .help(format!(
-                "Do not {}",
-                first_sentence(row.into()).to_lowercase()
-            ))
+            .help(format!("Do not {}", first_sentence(row).to_lowercase()))
             .allow_negative_numbers(false)
             .num_args(0)
             .default_missing_value("false"),
@@ -132,7 +150,7 @@ fn own_argument(row: &'static Directive, flag: &'static str) -> Arg {
 }
 
 fn first_sentence(row: Row) -> &'static str {
-    let first = row.about().split(". ").next().unwrap_or(row.about());
+    let first = row.about.split(". ").next().unwrap_or(row.about);
     first.trim_end_matches('.')
 }
 
@@ -184,7 +202,7 @@ pub(super) fn join_values(
             continue;
         };
         let is_switch =
-            directives().any(|row| row.flag == Some(text) && row.implied_value() == Some("true"));
+            rows().any(|row| row.flag == Some(text) && row.implied_value() == Some("true"));
         let mut values = Vec::new();
         while let Some(value) = words.next_if(|next| match next.to_str() {
             Some(next) if is_switch => values.is_empty() && matches!(next, "yes" | "no"),

@@ -49,11 +49,11 @@ use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
 use kevy_node::host::{
-    Clock, Event, FitClients, Load, Mesh, Patience, Peer, Received, Sent, Slot, Spread, Storage,
+    Clock, Event, FitClients, Load, Patience, Peer, Received, Sent, Slot, Spread, Storage,
     Transport,
 };
+use kevy_node::internal::{Mesh, Message};
 use kevy_node::log::DiskOperation;
-use kevy_node::message::Message;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use listener::Listener;

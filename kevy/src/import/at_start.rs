@@ -16,7 +16,7 @@ use kevy_log::fs::FileDisk;
 use kevy_node::election::read_ballot;
 use kevy_node::host::Entropy;
 use kevy_node::log::LAYOUT_FILE;
-use kevy_node::settings::Settings;
+use kevy_node::settings::internal::Settings;
 use kevy_node::shard::Shard;
 use kevy_proto::election::BALLOT_FILE;
 use kevy_proto::group::GROUP_FILE;

@@ -13,7 +13,7 @@ use kevy_log::fs::FileDisk;
 use kevy_log::{CHECKPOINT_FILE, LAYOUT_FILE, Opener, is_shard_file, load_with_libraries};
 use kevy_node::durability::SWITCHED_FILE;
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::settings::{Settings, Startup};
+use kevy_node::settings::internal::Settings;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -25,7 +25,6 @@ const HEAD_BYTES: u64 = 256;
 /// With a log, makes the directory's data of the files that count, if it has none. Without one, returns what the server begins with.
 pub(crate) fn load_at_start(
     settings: &Settings,
-    startup: &Startup,
     directory: &ServerDirectory,
 ) -> Result<Vec<Preload>, StartError> {
     let path = Path::new(&settings.server.dir);
@@ -34,10 +33,10 @@ pub(crate) fn load_at_start(
         error,
     };
     if settings.persistence.aof || !path.join(LAYOUT_FILE).exists() {
-        let preload = load_redis_files(settings, &by_precedence(path, startup).map_err(refusal)?)?;
+        let preload = load_redis_files(settings, &by_precedence(path, settings).map_err(refusal)?)?;
         return Ok(Vec::from_iter(preload));
     }
-    let dump = path.join(&startup.dbfilename);
+    let dump = path.join(&settings.persistence.dbfilename);
     if last_change(&dump) > last_change_of_log(path) {
         tracing::warn!("Not loading the log: {} is newer", dump.display());
         let preload = load(settings, dump).map_err(|error| refusal(error.to_string()))?;
@@ -74,12 +73,14 @@ pub(crate) fn load_at_start(
 }
 
 /// Redis prefers its append-only files. But kevy does not keep those up, so a file that it has saved since comes first.
-fn by_precedence(directory: &Path, startup: &Startup) -> Result<Vec<String>, String> {
+fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, String> {
     let (mut names, dump) = (
-        startup.redis_files.clone(),
-        directory.join(&startup.dbfilename),
+        settings.persistence.redis_files.clone(),
+        directory.join(&settings.persistence.dbfilename),
     );
-    let others = names.iter().filter(|name| **name != startup.dbfilename);
+    let others = names
+        .iter()
+        .filter(|name| **name != settings.persistence.dbfilename);
     let newest = others
         .map(|name| (last_change(&directory.join(name)), name))
         .max();
@@ -91,11 +92,11 @@ fn by_precedence(directory: &Path, startup: &Startup) -> Result<Vec<String>, Str
     if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
         return Err(format!(
             "it is not clear whether {} or {other} has the newer data: move the older one away",
-            startup.dbfilename
+            settings.persistence.dbfilename
         ));
     }
-    names.retain(|name| *name != startup.dbfilename);
-    names.insert(0, startup.dbfilename.clone());
+    names.retain(|name| *name != settings.persistence.dbfilename);
+    names.insert(0, settings.persistence.dbfilename.clone());
     Ok(names)
 }
 

@@ -20,11 +20,11 @@ use crate::startup::server_directory::ServerDirectory;
 use crate::startup::{StartError, signals};
 use kevy_node::drive::drive;
 use kevy_node::host::{Clock, Entropy};
-use kevy_node::message::Message;
+use kevy_node::internal::{Message, ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::restart::Restart;
-use kevy_node::settings::{Settings, Startup};
-use kevy_node::shard::{GroupMemory, Shard, ShardConfig};
+use kevy_node::settings::internal::Settings;
+use kevy_node::shard::{GroupMemory, Shard};
 use kevy_proto::ids::ShardId;
 use mio::Poll;
 use std::io;
@@ -42,7 +42,6 @@ pub(super) struct Seat {
     pub(super) archive: Option<Arc<kevy_log::history::Archive>>,
     reclaimer: BackgroundReclaimer,
     doorbells: Arc<[Doorbell]>,
-    startup: Startup,
     board: Option<Board>,
 }
 
@@ -105,6 +104,7 @@ pub(super) fn seats(
                 replication: replication.clone(),
                 election: None,
                 scopes: None,
+                tuning: Tuning::default(),
             },
             group: GroupMemory::default(),
             preload: Vec::new(),
@@ -112,7 +112,6 @@ pub(super) fn seats(
             archive: None,
             reclaimer: common.reclaimer.clone(),
             doorbells: Arc::clone(doorbells),
-            startup: common.startup.clone(),
             board: common.board.clone(),
         });
     }
@@ -134,8 +133,7 @@ impl Seat {
 
     /// The shard's whole life. When it ends, for whatever reason, the others end too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
-        let mut shard = Shard::with_memory(self.config, &self.group);
-        shard.set_startup(self.startup);
+        let mut shard = Shard::create(self.config, &self.group);
         shard.set_commit(env!("BUILD_COMMIT"));
         shard.set_reclaimer(Box::new(self.reclaimer));
         shard.set_data_directory(self.directory);

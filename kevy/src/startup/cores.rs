@@ -1,6 +1,6 @@
 //! Which core each shard runs on.
 
-use kevy_node::settings::{Settings, Startup};
+use kevy_node::settings::internal::Settings;
 use rustix::thread::{CpuSet, sched_getaffinity};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -25,11 +25,11 @@ type Claim = Option<UnixDatagram>;
 
 impl Plan {
     /// Gives each shard a core that no other server has, among those this process may use.
-    pub(crate) fn new(settings: &Settings, startup: &Startup) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let parallelism = std::thread::available_parallelism().map_or(1, usize::from);
         let mut plan = Self::unpinned(usable_cores(), parallelism, settings.server.threads.into());
-        plan.assumed_cores = startup.assumed_cores.into();
-        if !startup.pin_shards {
+        plan.assumed_cores = settings.server.assumed_cores.into();
+        if !settings.server.pin_shards {
             return plan;
         }
         if !plan.pin(offset(settings), "kevy-core") {

@@ -18,17 +18,7 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// The files outside of folders. They only give public paths to what is in the folders, or was once.
-const ROOT_FILES: &[&str] = &["compat.rs", "lib.rs", "log.rs"];
-
-/// The only files that may name `compat`: a released enum cannot lose a variant, nor a module a name.
-const WITH_RELEASED_NAMES: &[&str] = &[
-    "durability/mod.rs",
-    "exec/control/message.rs",
-    "exec/control/restart.rs",
-    "replication/messages.rs",
-    "scopes/messages.rs",
-    "shard/mod.rs",
-];
+const ROOT_FILES: &[&str] = &["lib.rs", "log.rs"];
 
 /// The type that `exec` implements together with `shard`.
 const SHARD: &str = "crate::shard::Shard";
@@ -37,14 +27,15 @@ fn layer_of(folder: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&folder))
 }
 
-/// Where a file of kevy-node names a folder that is not below its own, or `Shard` from below `exec`.
+/// Where a file of kevy-node names a folder that is not below its own, or `Shard` from below `exec`. Who may name
+/// `compat` is a [rule of its own](super::compat).
 pub fn broken_layers(file: &SourceFile) -> Vec<String> {
     let Some(inside) = file.path.strip_prefix(SOURCES) else {
         return Vec::new();
     };
     let module = module_of(inside);
     let is_test = module.iter().any(|name| name.ends_with("tests"));
-    if ROOT_FILES.contains(&inside) || is_test {
+    if ROOT_FILES.contains(&inside) || is_test || module[0] == "compat" {
         return Vec::new();
     }
     let Some(layer) = layer_of(module[0]) else {
@@ -57,7 +48,7 @@ pub fn broken_layers(file: &SourceFile) -> Vec<String> {
             folder == module[0]
                 || layer_of(folder).is_some_and(|other| other < layer)
                 || (module[0] == "exec" && path == SHARD)
-                || (folder == "compat" && WITH_RELEASED_NAMES.contains(&inside))
+                || folder == "compat"
         });
         if !is_allowed {
             broken.push(format!("{}:{line}: may not name {path}", file.path));
@@ -75,7 +66,7 @@ pub fn broken_layers(file: &SourceFile) -> Vec<String> {
 }
 
 /// The path of a file's module, without `crate`.
-fn module_of(file: &str) -> Vec<&str> {
+pub(super) fn module_of(file: &str) -> Vec<&str> {
     let file = file.trim_end_matches(".rs").trim_end_matches("/mod");
     file.split('/').collect()
 }

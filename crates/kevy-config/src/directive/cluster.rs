@@ -4,6 +4,7 @@ use super::super::HandbackChoice;
 use super::super::kind::{Field, Kind};
 use super::fields::{choice, number, optional_number, optional_text, plain};
 use super::{Directive, Live, RESTART, ROW};
+use crate::internal::Settings;
 use kevy_proto::election::MAX_NODE_ID_BYTES;
 
 /// Longest host name (RFC 1035).
@@ -19,7 +20,7 @@ const SCOPES_MAX_BYTES: usize = 16 * 1024;
 const SERVICE_NAME_MAX_BYTES: usize = 255;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 14] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "cluster",
         key: "enabled",
@@ -203,6 +204,16 @@ pub(super) static ROWS: [Directive; 14] = [
         },
         live: Live::Fixed(RESTART),
         about: "A port where this member of peers answers as a Sentinel only, for clients that check ROLE or INFO there. 0: none. The client port answers SENTINEL in any case.",
+        ..ROW
+    },
+    Directive {
+        section: "cluster",
+        key: "node_local",
+        env: Some("KEVY_CLUSTER_NODE_LOCAL"),
+        name: "cluster-node-local",
+        kind: Kind::Switch(plain!(cluster.node_local)),
+        live: Live::Immutable,
+        about: "Each shard's port acts as a node of Redis Cluster, so that what clients ask of every master adds up. It includes local_scan.",
         ..ROW
     },
 ];

@@ -3,6 +3,7 @@
 use super::super::kind::{Field, Kind};
 use super::fields::number;
 use super::{Directive, I32_MAX, I64_MAX, ROW};
+use crate::internal::Settings;
 
 /// One of the engine's limits, a number.
 macro_rules! limit {
@@ -25,7 +26,7 @@ macro_rules! limit_bytes {
 }
 
 /// The rows.
-pub(super) static ROWS: [Directive; 12] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "encoding",
         key: "hash_max_listpack_entries",

@@ -1,12 +1,13 @@
 //! The part of `[server]` about memory: limits, eviction and lazy freeing.
 
-use super::super::MaxmemoryPolicy;
 use super::super::kind::{Field, Kind};
 use super::fields::{choice, number, plain};
 use super::{Directive, I32_MAX, Live, ROW};
+use crate::internal::Settings;
+use kevy_engine::keyspace::Policy;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 10] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "server",
         key: "maxmemory",
@@ -28,10 +29,7 @@ pub(super) static ROWS: [Directive; 10] = [
         flag: Some("--maxmemory-policy"),
         env: Some("KEVY_MAXMEMORY_POLICY"),
         name: "maxmemory-policy",
-        kind: choice!(server.maxmemory_policy: MaxmemoryPolicy),
-        expects: Some(
-            "one of volatile-lru, volatile-lfu, volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, allkeys-tinylfu",
-        ),
+        kind: choice!(server.maxmemory_policy: Policy),
         live: Live::Yes,
         about: "Which keys are evicted at maxmemory.",
         ..ROW

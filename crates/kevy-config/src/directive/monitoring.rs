@@ -5,9 +5,10 @@ use super::super::monitoring::{parse_percentiles, percentiles_text};
 use super::super::notification;
 use super::fields::{number, plain};
 use super::{Directive, I64_MAX, ROW};
+use crate::internal::Settings;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 6] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "monitoring",
         key: "slowlog_log_slower_than",

@@ -1,13 +1,15 @@
 //! `[persistence]`: what survives a restart.
 
 use super::super::AppendFsync;
-use super::super::kind::{Field, Kind};
+use super::super::kind::{Field, Invalid, Kind};
 use super::super::save_points::{parse_save_points, save_points_text};
 use super::fields::{choice, number, plain};
-use super::{Directive, I32_MAX, I64_MAX, ROW};
+use super::{Directive, I32_MAX, I64_MAX, Live, ROW};
+use crate::configuration::is_file_name;
+use crate::internal::Settings;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 5] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "persistence",
         key: "aof",
@@ -64,6 +66,70 @@ pub(super) static ROWS: [Directive; 5] = [
             expects: "pairs \"<seconds> <changes>\", or nothing",
         },
         about: "Save points: pairs of seconds and changes after which a snapshot is taken. Without the log, the snapshot is the RDB file, and a shutdown saves it too. With the log, snapshots only shorten the next start.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "dbfilename",
+        name: "dbfilename",
+        kind: Kind::Notation {
+            parse: |settings, text| {
+                if !is_file_name(text) {
+                    return Err(Invalid::Because("not a file name"));
+                }
+                settings.persistence.dbfilename = text.into();
+                Ok(())
+            },
+            show: |settings| settings.persistence.dbfilename.clone(),
+            expects: "the name of a file in dir",
+        },
+        live: Live::Protected,
+        about: "The RDB file that a server without the log saves and loads.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "stop_writes_on_bgsave_error",
+        name: "stop-writes-on-bgsave-error",
+        kind: Kind::Switch(plain!(persistence.stop_writes_on_bgsave_error)),
+        about: "Refuse writes after a failed save of the RDB file, while there are save points.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "scrub_rate",
+        name: "scrub-rate",
+        kind: Kind::Memory {
+            min: 0,
+            max: i64::MAX as u64,
+            field: plain!(persistence.scrub_rate),
+        },
+        about: "How many bytes per second are read back from the log and the snapshots to find damage. 0: none.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "history_seconds",
+        name: "history-seconds",
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "seconds",
+            field: number!(persistence.history_seconds: u64),
+        },
+        about: "How far back `kevy restore` can go. Superseded snapshots and segments stay on disk for that, with deleted data. 0: none do.",
+        ..ROW
+    },
+    Directive {
+        section: "persistence",
+        key: "history_max_size",
+        name: "history-max-size",
+        kind: Kind::Memory {
+            min: 0,
+            max: i64::MAX as u64,
+            field: plain!(persistence.history_max_size),
+        },
+        about: "How much disk space the history may take. 0: the size of the data, or 1gb if that is more.",
         ..ROW
     },
 ];

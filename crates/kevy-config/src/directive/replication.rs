@@ -3,11 +3,12 @@
 use super::super::ReplicationRole;
 use super::super::kind::{Field, Kind};
 use super::super::replication::parse_upstream;
-use super::fields::{choice, number, plain};
+use super::fields::{choice, number, optional_number, plain};
 use super::{Directive, I32_MAX, I64_MAX, Live, RESTART, ROW};
+use crate::internal::Settings;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 10] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "replication",
         key: "role",
@@ -133,6 +134,20 @@ pub(super) static ROWS: [Directive; 10] = [
         kind: Kind::Switch(plain!(replication.single_source)),
         live: Live::Fixed(RESTART),
         about: "Has no effect: every replica reads one stream, whatever its number of threads.",
+        ..ROW
+    },
+    Directive {
+        section: "replication",
+        key: "replica_priority",
+        name: "replica-priority",
+        alias: Some("slave-priority"),
+        kind: Kind::Integer {
+            min: 0,
+            max: I32_MAX,
+            unit: "",
+            field: optional_number!(replication.replica_priority: u32),
+        },
+        about: "Redis Sentinel promotes the replica with the lowest priority, and none with 0. Unset: 0 while following a Redis, otherwise 100. Elections ignore it.",
         ..ROW
     },
 ];

@@ -1,172 +1,83 @@
-//! A row of the table, whichever part of the [`Configuration`] holds its value.
+//! The table of all settings, and how a row reads and writes its value.
 
-use super::{Directive, Live, directives, startup};
-use crate::eviction::{POLICIES, base_policy};
-use crate::file::toml_value_text;
-use crate::kind::{Invalid, Kind, optional_addresses, toml_string};
-use crate::{Configuration, Settings, Startup};
-use std::borrow::Cow;
-use toml::de::DeValue;
+use super::{
+    Directive, cluster, encoding, memory, metrics, monitoring, persistence, replication, runtime,
+    server,
+};
+use crate::internal::Settings;
+use crate::kind::{Invalid, Kind, optional_addresses};
 
-fn policy_name(of: &Configuration) -> &'static str {
-    of.startup
-        .eviction
-        .policy_name(of.settings.server.maxmemory_policy)
-}
+/// One row of the table.
+pub type Row = &'static Directive<Settings>;
 
-/// Any setting.
-#[derive(Clone, Copy, Debug)]
-pub struct Row(Part);
-
-#[derive(Clone, Copy, Debug)]
-enum Part {
-    Settings(&'static Directive),
-    Startup(&'static Directive<Startup>),
-}
-
-/// Every setting: [`directives`], then those of [`Startup`].
+/// Every setting, in the order of the documentation.
 pub fn rows() -> impl Iterator<Item = Row> + Clone {
-    let startup = startup::ROWS.iter().map(|row| Row(Part::Startup(row)));
-    directives().map(Row::from).chain(startup)
+    let tables = [
+        server::ROWS,
+        memory::ROWS,
+        runtime::ROWS,
+        encoding::ROWS,
+        monitoring::ROWS,
+        cluster::ROWS,
+        persistence::ROWS,
+        replication::ROWS,
+        metrics::ROWS,
+    ];
+    tables.into_iter().flatten()
 }
 
-impl From<&'static Directive> for Row {
-    fn from(row: &'static Directive) -> Self {
-        Self(Part::Settings(row))
-    }
+/// The row of a name in lower case.
+pub(crate) fn row_named(name: &str) -> Option<Row> {
+    rows().find(|row| row.names().any(|own| own == name))
 }
 
-macro_rules! of_directive {
-    ($self:ident, |$row:ident| $value:expr) => {
-        match $self.0 {
-            Part::Settings($row) => $value,
-            Part::Startup($row) => $value,
-        }
-    };
-}
-
-macro_rules! columns {
-    ($($column:ident: $type:ty),*) => {$(
-        #[doc = concat!("[`Directive::", stringify!($column), "`].")]
-        pub fn $column(self) -> $type {
-            of_directive!(self, |row| row.$column)
-        }
-    )*};
-}
-
-impl Row {
-    columns!(section: &'static str, key: &'static str, name: &'static str, about: &'static str, live: Live);
-    columns!(alias: Option<&'static str>, flag: Option<&'static str>, env: Option<&'static str>);
-
-    /// Its names in `CONFIG`.
-    pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
-        core::iter::once(self.name()).chain(self.alias())
+impl Directive<Settings> {
+    pub(crate) fn is_switch(&self) -> bool {
+        matches!(self.kind, Kind::Switch(_))
     }
 
-    /// Its default as a TOML literal; `None` if it is unset by default.
-    pub fn default_toml(self) -> Option<String> {
-        of_directive!(self, |row| row.default_toml())
+    pub(crate) fn is_size(&self) -> bool {
+        matches!(self.kind, Kind::Memory { .. })
     }
 
-    /// The row of a name in lower case.
-    pub(crate) fn by_name(name: &str) -> Option<Self> {
-        rows().find(|row| row.names().any(|own| own == name))
+    fn is_addresses(&self) -> bool {
+        matches!(self.kind, Kind::Addresses(_))
     }
 
-    pub(crate) fn expects(self) -> String {
-        of_directive!(self, |row| row.expects())
-    }
-
-    pub(crate) fn is_switch(self) -> bool {
-        of_directive!(self, |row| matches!(row.kind, Kind::Switch(_)))
-    }
-
-    pub(crate) fn is_size(self) -> bool {
-        of_directive!(self, |row| matches!(row.kind, Kind::Memory { .. }))
-    }
-
-    fn is_addresses(self) -> bool {
-        of_directive!(self, |row| matches!(row.kind, Kind::Addresses(_)))
-    }
-
-    /// Whether this is `maxmemory-policy`. Its released enum cannot grow, so newer values are kept
-    /// in [`Startup`].
-    fn is_policy(self) -> bool {
-        self.name() == "maxmemory-policy"
-    }
-
-    pub(crate) fn in_own_units<'a>(self, value: &'a str, name: &str) -> Cow<'a, str> {
-        of_directive!(self, |row| row.in_own_units(value, name))
-    }
-
-    /// A value of the TOML file as [`Row::set`] takes it; `None` if its type does not suit.
-    pub(crate) fn text_of(self, value: &DeValue<'_>) -> Option<String> {
-        of_directive!(self, |row| toml_value_text(&row.kind, value))
-    }
-
-    pub(crate) fn set(
-        self,
-        settings: &mut Settings,
-        startup: &mut Startup,
-        text: &str,
-    ) -> Result<(), Invalid> {
-        match self.0 {
+    pub(crate) fn set(&self, settings: &mut Settings, text: &str) -> Result<(), Invalid> {
+        match self.name {
             // Warnings cannot be turned off, so `nothing` means `warning`.
-            Part::Settings(row)
-                if row.name == "loglevel" && text.eq_ignore_ascii_case("nothing") =>
-            {
-                row.kind.set(settings, "warning")?;
+            "loglevel" if text.eq_ignore_ascii_case("nothing") => {
+                self.kind.set(settings, "warning")?;
             }
-            Part::Settings(row) if row.name == "unixsocket" && text.is_empty() => {
-                settings.server.unixsocket = None;
-            }
-            Part::Settings(row) if self.is_policy() => {
-                let text = base_policy(text).map_or(text, |base| base.name());
-                (row.kind.set(settings, text)).map_err(|_| Invalid::NotOneOf(POLICIES))?;
-            }
-            Part::Settings(row) => row.kind.set(settings, text)?,
-            Part::Startup(row) => row.kind.set(startup, text)?,
+            "unixsocket" if text.is_empty() => settings.server.unixsocket = None,
+            _ => self.kind.set(settings, text)?,
         }
         if self.is_addresses() {
-            startup.optional_addresses = optional_addresses(text);
-        } else if self.is_policy() {
-            startup.eviction.set_policy(text);
+            settings.server.optional_addresses = optional_addresses(text);
         }
         Ok(())
     }
 
-    /// The value as `CONFIG GET` shows it under one of the row's names.
-    pub(crate) fn redis_text(self, of: &Configuration, name: &str) -> String {
-        let text = match self.0 {
-            _ if self.is_policy() => policy_name(of).into(),
-            Part::Settings(row) => row.redis_text(&of.settings, name),
-            Part::Startup(row) => row.redis_text(&of.startup, name),
-        };
-        self.mark_optional(text, " ", of)
-    }
-
-    /// The value for a `redis.conf`, before quoting.
-    pub(crate) fn conf_text(self, of: &Configuration) -> String {
-        self.redis_text(of, self.name())
+    /// The value as `CONFIG GET` and a `redis.conf` have it under one of the row's names.
+    pub(crate) fn config_text(&self, settings: &Settings, name: &str) -> String {
+        self.mark_optional(self.redis_text(settings, name), " ", settings)
     }
 
     /// The value as a TOML literal; `None` if it is not set.
-    pub(crate) fn toml_text(self, of: &Configuration) -> Option<String> {
-        let text = match self.0 {
-            _ if self.is_policy() => Some(toml_string(policy_name(of))),
-            Part::Settings(row) => row.kind.toml_text(&of.settings),
-            Part::Startup(row) => row.kind.toml_text(&of.startup),
-        };
-        Some(self.mark_optional(text?, "\"", of))
+    pub(crate) fn toml_text(&self, settings: &Settings) -> Option<String> {
+        Some(self.mark_optional(self.kind.toml_text(settings)?, "\"", settings))
     }
 
     /// Puts a `-` before each address that the machine need not have.
-    fn mark_optional(self, text: String, delimiter: &str, of: &Configuration) -> String {
+    fn mark_optional(&self, text: String, delimiter: &str, settings: &Settings) -> String {
         if !self.is_addresses() {
             return text;
         }
         let mark = |word: &str| match word.parse() {
-            Ok(address) if of.startup.optional_addresses.contains(&address) => format!("-{word}"),
+            Ok(address) if settings.server.optional_addresses.contains(&address) => {
+                format!("-{word}")
+            }
             Ok(_) | Err(_) => word.to_owned(),
         };
         text.split(delimiter)

@@ -4,6 +4,7 @@ use super::super::kind::{Field, Kind};
 use super::super::{LogFormat, LogLevel, MAX_SHARDS};
 use super::fields::{choice, number, optional_number, optional_text, plain};
 use super::{Directive, I32_MAX, I64_MAX, Live, RESTART, ROW};
+use crate::internal::Settings;
 
 /// Longest path of a Unix socket: `sun_path` holds 108 bytes, the last of them zero (unix(7)).
 const SOCKET_PATH_MAX_BYTES: usize = 107;
@@ -13,7 +14,7 @@ const DIR_MAX_BYTES: usize = 1024;
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1 << 20;
 
 /// The rows.
-pub(super) static ROWS: [Directive; 19] = [
+pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "server",
         key: "port",

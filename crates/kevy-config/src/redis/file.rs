@@ -91,7 +91,7 @@ impl Draft {
     pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
         let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
         let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
-        self.startup.has_include_flag = flags().next().is_some();
+        self.settings.launch.has_include_flag = flags().next().is_some();
         if file.is_some() {
             self.said.has_redis_defaults = true;
             for (name, value) in REDIS_DEFAULTS {

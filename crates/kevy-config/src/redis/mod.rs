@@ -10,13 +10,15 @@ use super::ReplicationRole;
 use super::configuration::is_file_name;
 use super::constants::CONSTANTS;
 use super::credentials;
-use super::directive::{Directive, Row, rows};
+use super::directive::Directive;
 use super::fault::{Origin, nearest, plain, quoted};
 use super::kind::Kind;
 use super::replication::CLIENT_PORT_SCHEME;
 use super::sources::Draft;
+use crate::directive::row::row_named;
+use crate::internal::rows;
 pub(super) use file::is_redis_conf;
-pub(super) use rewrite::{has_includes, rewritten, with_text};
+pub(super) use rewrite::{has_includes, rewritten_conf, with_text};
 
 /// Directives of Redis 7 and 8 and Valkey 9 that have no meaning in kevy.
 const IGNORED: &str = include_str!("ignored.txt");
@@ -64,7 +66,7 @@ pub fn other_names() -> impl Iterator<Item = &'static str> {
         .chain(PROTECTIONS)
         .chain(FILE_NAMES)
         .chain(IGNORED.split_ascii_whitespace())
-        .filter(|name| Row::by_name(name).is_none())
+        .filter(|name| row_named(name).is_none())
 }
 
 /// Whether the directive is one of those for TLS.
@@ -95,7 +97,7 @@ fn known_name(name: &str) -> Option<&'static str> {
 
 /// Whether `name`, in lower case, is a directive under Redis's spelling.
 pub(super) fn is_known(name: &str) -> bool {
-    Row::by_name(name).is_some() || is_for_tls(name) || known_name(name).is_some()
+    row_named(name).is_some() || is_for_tls(name) || known_name(name).is_some()
 }
 
 impl Draft {
@@ -104,14 +106,14 @@ impl Draft {
         if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
             return self.name_file(at, value, origin);
         }
-        if let Some(row) = Row::by_name(name) {
+        if let Some(row) = row_named(name) {
             self.set_as(row, name, &row.in_own_units(value, name), origin.clone());
-            if row.name() == "appendonly" {
+            if row.name == "appendonly" {
                 self.said.appendonly = Some((self.settings.persistence.aof, origin));
             }
             return;
         }
-        if self.startup.credentials.set(name, value) {
+        if self.settings.replication.credentials.set(name, value) {
             return;
         }
         let is = |word: &str| value.eq_ignore_ascii_case(word);
@@ -153,7 +155,7 @@ impl Draft {
 
     fn ignore(&mut self, name: &str, origin: Origin) {
         let Some(name) = known_name(name) else {
-            let names = rows().map(Row::name).chain(other_names());
+            let names = rows().map(|row| row.name).chain(other_names());
             let advice = nearest(name, names).map_or_else(
                 || "remove it; docs/CONFIGURATION.md lists the settings".into(),
                 |near| format!("did you mean {near}?"),
@@ -251,9 +253,9 @@ impl Draft {
 
     fn choose_redis_files(&mut self, said: &Said) {
         if let [.., Some(name)] = &said.files {
-            self.startup.dbfilename.clone_from(name);
+            self.settings.persistence.dbfilename.clone_from(name);
         }
-        let files = &mut self.startup.redis_files;
+        let files = &mut self.settings.persistence.redis_files;
         for (file, named) in files.iter_mut().zip(&said.files) {
             if let Some(named) = named {
                 file.clone_from(named);

@@ -3,11 +3,10 @@
 
 use super::file::{KEVY_ONLY, lines, split_line};
 use super::takes_several_words;
-use crate::directive::{Row, rows};
-use crate::eviction::base_policy;
+use crate::ReplicationRole;
+use crate::internal::{Row, Settings, rows};
 use crate::replication::CLIENT_PORT_SCHEME;
 use crate::rewrite::{must_write, resolved};
-use crate::{Configuration, ReplicationRole};
 use core::fmt::Write as _;
 
 /// The settings that Redis 7.0 has under the same name and with the same meaning.
@@ -20,20 +19,20 @@ const IN_SOME_REDIS: [&str; 3] = [
 ];
 const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 
-/// As [`rewritten`](crate::rewrite::rewritten), without its last check.
-pub(crate) fn rewritten(text: &str, wanted: &Configuration) -> Result<String, String> {
-    let before = resolved(text, &wanted.settings)?;
-    let (old, new) = (&before.settings, &wanted.settings);
+/// As [`Settings::rewritten`], without its last check.
+pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, String> {
+    let before = resolved(text, wanted)?;
+    let (old, new) = (&before, wanted);
     // A server that replicates keeps its log under `appendonly no` only while it has save points.
     let may_lose_log = old.persistence.aof
         && (old.persistence.save != new.persistence.save
             || old.replication.role != new.replication.role);
     let mut text = text.to_owned();
     for row in rows() {
-        if !(must_write(row, wanted, &before) || may_lose_log && row.name() == "appendonly") {
+        if !(must_write(row, wanted, &before) || may_lose_log && row.name == "appendonly") {
             continue;
         }
-        text = if ROLE_NAMES.contains(&row.name()) {
+        text = if ROLE_NAMES.contains(&row.name) {
             with_role(&text, wanted)
         } else {
             with_lines(
@@ -90,8 +89,8 @@ fn with_lines(text: &str, names: &[&str], mut new: Vec<String>) -> String {
 }
 
 /// `text` with the role and the upstream, which `replicaof` sets together.
-fn with_role(text: &str, wanted: &Configuration) -> String {
-    let replication = &wanted.settings.replication;
+fn with_role(text: &str, wanted: &Settings) -> String {
+    let replication = &wanted.replication;
     let upstream = replication.upstream.as_deref();
     let by_client_port = upstream
         .filter(|_| replication.role == ReplicationRole::Replica)
@@ -114,12 +113,15 @@ fn with_role(text: &str, wanted: &Configuration) -> String {
 }
 
 /// The lines for a setting: what Redis can take of it, and then what only kevy can.
-fn lines_of(row: Row, wanted: &Configuration, text: &str) -> Vec<String> {
+fn lines_of(row: Row, wanted: &Settings, text: &str) -> Vec<String> {
     if row.toml_text(wanted).is_none() {
         return Vec::new();
     }
-    let (exact, may_have_spaces) = (row.conf_text(wanted), takes_several_words(row.name()));
-    let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name(), &exact, may_have_spaces);
+    let (exact, may_have_spaces) = (
+        row.config_text(wanted, row.name),
+        takes_several_words(row.name),
+    );
+    let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name, &exact, may_have_spaces);
     // The Redis that a file was written for knows the directives that are in it.
     let is_in_file =
         |name: &str| lines(text).any(|line| !line.trim().starts_with('#') && name_of(line) == name);
@@ -132,11 +134,11 @@ fn lines_of(row: Row, wanted: &Configuration, text: &str) -> Vec<String> {
     let Some(name) = row.names().find(is_known) else {
         return vec![kevy_line];
     };
-    let value = match row.redis_text(wanted, name) {
-        value if name == "maxmemory-policy" => {
-            base_policy(&value).map_or(value, |base| base.name().into())
-        }
-        value => value,
+    let value = if name == "maxmemory-policy" {
+        let policy = wanted.server.maxmemory_policy;
+        policy.nearest_in_redis_7().name().into()
+    } else {
+        row.config_text(wanted, name)
     };
     let mut new = vec![line_of(name, &value, may_have_spaces)];
     new.extend((row.in_own_units(&value, name) != exact).then_some(kevy_line));

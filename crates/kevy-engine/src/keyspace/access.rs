@@ -5,7 +5,7 @@
 //! (<https://redis.io/docs/latest/develop/reference/eviction/>). [`TinyLfu`] gives them a third meaning.
 
 use super::tiny_lfu::{self, TinyLfu};
-use super::{Entry, EvictionPolicy, Keyspace, Place, lfu};
+use super::{Entry, Keyspace, Place, Policy, lfu};
 use crate::Effects;
 use crate::number::parse_i64;
 use alloc::boxed::Box;
@@ -78,7 +78,7 @@ pub(super) struct Tracker {
     /// tracks what the file has.
     is_chosen: bool,
     /// Snapshots and dumps store the access clocks.
-    is_saved: bool,
+    pub(super) is_saved: bool,
     /// Set under an LRM policy, where only changes count as accesses: the database and the hash of each key that the running
     /// command has opened for writing.
     written: Option<Vec<(u32, u64)>>,
@@ -281,9 +281,12 @@ impl Keyspace {
     }
 
     /// Tracks what `policy` needs, and lets files keep that.
-    pub fn track_access_for(&mut self, policy: EvictionPolicy) {
+    #[doc(hidden)]
+    pub fn set_policy(&mut self, policy: Policy) {
         self.set_access_tracking(policy.tracking());
         self.tracker.is_saved = policy.ranks_by_use();
+        self.set_tiny_lfu(policy == Policy::AllKeysTinyLfu);
+        self.tracker.written = policy.is_lrm().then(Vec::new);
     }
 
     /// Sets `lfu-log-factor` and `lfu-decay-time`. With 0 minutes, counters never fall.
@@ -295,13 +298,6 @@ impl Keyspace {
     pub fn set_tiny_lfu(&mut self, is_on: bool) {
         let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
         self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
-    }
-
-    /// Under [`AccessTracking::Lru`]: makes only the commands that change a key count as accesses, as the LRM policies do.
-    #[doc(hidden)]
-    pub fn set_lrm(&mut self, is_on: bool) {
-        self.tracker.written =
-            (is_on && self.tracker.tracking == AccessTracking::Lru).then(Vec::new);
     }
 
     #[inline]
@@ -424,9 +420,9 @@ mod tests {
     }
 
     /// A keyspace whose key `k` was set and then read so often, at second 0.
-    fn used(policy: EvictionPolicy, (log_factor, decay): (u32, u32), reads: usize) -> Keyspace {
+    fn used(policy: Policy, (log_factor, decay): (u32, u32), reads: usize) -> Keyspace {
         let (mut keyspace, effects) = (Keyspace::new(1), &mut Effects::off());
-        keyspace.track_access_for(policy);
+        keyspace.set_policy(policy);
         keyspace.set_lfu_rates(log_factor, decay);
         keyspace.set_string(b"k", b"v", Expiry::Never, at(0), effects);
         (0..reads).for_each(|_| _ = keyspace.lookup(b"k", at(0), effects));
@@ -440,7 +436,7 @@ mod tests {
 
     #[test]
     fn idle_time_counts_from_the_last_access() {
-        let mut keyspace = used(EvictionPolicy::AllKeysLru, (10, 1), 0);
+        let mut keyspace = used(Policy::AllKeysLru, (10, 1), 0);
         assert_eq!(read(&keyspace, b"k", 12), Idle(12));
         assert_eq!(read(&keyspace, b"k", -60), Idle(0));
         keyspace.restore_access(b"k", Idle(100), at(0).unix);
@@ -451,11 +447,10 @@ mod tests {
 
     #[test]
     fn the_log_factor_slows_the_counter() {
-        let count =
-            |factor| match read(&used(EvictionPolicy::AllKeysLfu, (factor, 1), 200), b"k", 0) {
-                Frequency(count) => count,
-                Idle(_) => panic!("it counts"),
-            };
+        let count = |factor| match read(&used(Policy::AllKeysLfu, (factor, 1), 200), b"k", 0) {
+            Frequency(count) => count,
+            Idle(_) => panic!("it counts"),
+        };
         assert_eq!(count(0), 205);
         assert!((20..32).contains(&count(1)), "{}", count(1));
         assert!((9..15).contains(&count(10)), "{}", count(10));
@@ -464,7 +459,7 @@ mod tests {
     #[test]
     fn the_counter_falls_by_one_for_each_decay_time() {
         for (decay, left) in [(0, 25), (1, 19), (3, 23), (7, 25)] {
-            let keyspace = used(EvictionPolicy::AllKeysLfu, (0, decay), 20);
+            let keyspace = used(Policy::AllKeysLfu, (0, decay), 20);
             assert_eq!(read(&keyspace, b"k", 360), Frequency(left));
             assert_eq!(read(&keyspace, b"k", -360), Frequency(25));
         }

@@ -4,6 +4,7 @@ use super::access;
 use super::blob::Blob;
 use super::garbage::LARGE_VALUE_BYTES;
 use super::object::Object;
+use super::stored_value::StoredValue;
 use crate::Effects;
 use crate::deadline_index::RECORD_BYTES;
 use crate::heap::allocated;
@@ -183,7 +184,12 @@ impl Value {
 impl Entry {
     /// An entry for a value that grows in place.
     pub(super) fn of_value(key: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
-        Self::Object(Box::new(Object::new(key, value, deadline, clock)))
+        Self::Object(Box::new(Object::new(
+            key,
+            StoredValue::Core(value),
+            deadline,
+            clock,
+        )))
     }
 
     /// The key.

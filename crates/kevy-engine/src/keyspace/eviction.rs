@@ -1,87 +1,13 @@
-//! Which keys are evicted when memory is short: Redis's eight policies
-//! (<https://redis.io/docs/latest/develop/reference/eviction/>).
+//! Removes the keys that the eviction policy has chosen.
 
-use super::{AccessTracking, Entry, Keyspace, Victims};
+use super::{Entry, Keyspace, Policy, Victims};
 use crate::segmented::Place;
 use crate::{Effects, EventClasses};
-use alloc::vec::Vec;
-use kevy_proto::time::Now;
 
 /// Redis's default `maxmemory-samples`.
 pub(super) const DEFAULT_SAMPLES: u32 = 5;
-/// Eviction frees this part of a limit more than it must, and at most this many bytes, so that it
-/// works in batches.
-const HEADROOM: (u64, u64) = (1024, 64 * 1024);
-
-/// Which keys may be evicted, and in which order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum EvictionPolicy {
-    /// None: writes that need memory are refused.
-    #[default]
-    NoEviction,
-    /// Of all keys, the one not used for longest.
-    AllKeysLru,
-    /// Of all keys, the one used least often.
-    AllKeysLfu,
-    /// Of all keys, any.
-    AllKeysRandom,
-    /// Of the keys with an expiry, the one not used for longest.
-    VolatileLru,
-    /// Of the keys with an expiry, the one used least often.
-    VolatileLfu,
-    /// Of the keys with an expiry, any.
-    VolatileRandom,
-    /// Of the keys with an expiry, the one that expires next.
-    VolatileTtl,
-}
-
-impl EvictionPolicy {
-    /// What has to be noted about accesses for this policy.
-    pub fn tracking(self) -> AccessTracking {
-        match self {
-            Self::AllKeysLfu | Self::VolatileLfu => AccessTracking::Lfu,
-            Self::NoEviction
-            | Self::AllKeysLru
-            | Self::AllKeysRandom
-            | Self::VolatileLru
-            | Self::VolatileRandom
-            | Self::VolatileTtl => AccessTracking::Lru,
-        }
-    }
-
-    /// Whether only keys with an expiry may be evicted.
-    pub fn wants_expiry(self) -> bool {
-        match self {
-            Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl => {
-                true
-            }
-            Self::NoEviction | Self::AllKeysLru | Self::AllKeysLfu | Self::AllKeysRandom => false,
-        }
-    }
-
-    /// Whether the policy reads the access clocks.
-    #[inline]
-    pub(super) fn ranks_by_use(self) -> bool {
-        matches!(
-            self,
-            Self::AllKeysLru | Self::AllKeysLfu | Self::VolatileLru | Self::VolatileLfu
-        )
-    }
-
-    /// How far below a limit of the given number of bytes eviction goes, once it has to.
-    pub fn headroom_bytes(limit_bytes: u64) -> u64 {
-        (limit_bytes / HEADROOM.0).min(HEADROOM.1)
-    }
-}
 
 impl Keyspace {
-    /// Removes the key that `policy` ranks lowest, with its `DEL` effect. Says whether there was
-    /// one to remove.
-    pub fn evict(&mut self, policy: EvictionPolicy, now: Now, effects: &mut Effects) -> bool {
-        let victims = self.choose_victims(policy, now);
-        victims.is_some_and(|victims| self.evict_victims(&victims, 1, effects) > 0)
-    }
-
     /// Removes victims, each with its `DEL` effect, until they have freed the given number of
     /// bytes. Returns how many.
     pub fn evict_victims(&mut self, victims: &Victims, bytes: u64, effects: &mut Effects) -> usize {
@@ -107,29 +33,9 @@ impl Keyspace {
         keys - self.len()
     }
 
-    /// A key that may go, with a score: the larger, the sooner. For choosing among several keyspaces. Selects the key's database.
-    pub fn eviction_candidate(
+    pub(super) fn evict_at(
         &mut self,
-        policy: EvictionPolicy,
-        now: Now,
-    ) -> Option<(i64, Vec<u8>)> {
-        let victims = self.choose_victims(policy, now)?;
-        let (database, hash) = *victims.keys.last()?;
-        self.select(database);
-        let table = &self.table;
-        let place = table.find(hash, |entry| table.hash(entry.key()) == hash)?;
-        Some((victims.cut(), table.get(place)?.key().to_vec()))
-    }
-
-    /// Evicts `key`, with its `DEL` effect, if it is there and `policy` lets it go. Says whether it did.
-    pub fn evict_key(&mut self, policy: EvictionPolicy, key: &[u8], effects: &mut Effects) -> bool {
-        let (hash, place) = self.table.place_of(key);
-        place.is_some_and(|place| self.evict_at(policy, (hash, place), effects))
-    }
-
-    fn evict_at(
-        &mut self,
-        policy: EvictionPolicy,
+        policy: Policy,
         (hash, place): (u64, Place),
         effects: &mut Effects,
     ) -> bool {
@@ -154,7 +60,10 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::keyspace::EvictionPolicy;
     use crate::keyspace::Expiry;
+    use alloc::vec::Vec;
+    use kevy_proto::time::Now;
     use kevy_proto::time::{Instant, UnixMillis};
 
     fn at(seconds: i64) -> Now {

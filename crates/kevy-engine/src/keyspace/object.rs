@@ -5,6 +5,7 @@
 
 use super::access::{CLOCK_BITS, CLOCK_MASK};
 use super::entry::{Value, ValueRef};
+use super::stored_value::StoredValue::{self, Core};
 use crate::heap::allocated;
 use crate::mover::Mover;
 use crate::raw::CompactBytes;
@@ -29,9 +30,9 @@ type Word = [u8; 4];
 #[derive(Clone, Debug)]
 #[rustfmt::skip]
 enum Layout {
-    Inline { word: Word, key: [u8; INLINE_KEY_BYTES], value: Value },
-    Allocated { word: Word, key: Box<[u8]>, value: Value },
-    Expiring { word: Word, deadline: [u8; 8], key: CompactBytes<10>, value: Value },
+    Inline { word: Word, key: [u8; INLINE_KEY_BYTES], value: StoredValue },
+    Allocated { word: Word, key: Box<[u8]>, value: StoredValue },
+    Expiring { word: Word, deadline: [u8; 8], key: CompactBytes<10>, value: StoredValue },
     InlineList { word: Word, key: [u8; INLINE_KEY_BYTES], tiny: TinyList },
     AllocatedList { word: Word, key: Box<[u8]>, tiny: TinyList },
 }
@@ -71,7 +72,7 @@ macro_rules! word {
 
 impl Object {
     /// A key with its value; `deadline` in Unix milliseconds.
-    pub(super) fn new(name: &[u8], value: Value, deadline: Option<i64>, clock: u32) -> Self {
+    pub(super) fn new(name: &[u8], value: StoredValue, deadline: Option<i64>, clock: u32) -> Self {
         let clock = clock & CLOCK_MASK;
         let inline = (name.len() <= INLINE_KEY_BYTES).then(|| {
             let mut key = [0; INLINE_KEY_BYTES];
@@ -83,7 +84,7 @@ impl Object {
         });
         let word = clock.to_le_bytes();
         Self(match (value, deadline, inline) {
-            (Value::List(list), _, inline) if list.is_tiny() => {
+            (Core(Value::List(list)), _, inline) if list.is_tiny() => {
                 let tiny = TinyList {
                     list: *list,
                     deadline: stored(deadline),
@@ -128,22 +129,23 @@ impl Object {
     /// The value. A list of a few short elements is copied for this, and the copy is kept until the list changes.
     #[deprecated(note = "use `collection`, or `Entry::string`, which copy nothing")]
     pub fn value(&self) -> &Value {
-        body!(&self.0).unwrap_or_else(|tiny| {
-            (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value()))
-        })
+        match body!(&self.0) {
+            Ok(Core(value)) => value,
+            Err(tiny) => (tiny.lent).get_or_init(|| Box::new(tiny.list.clone().into_value())),
+        }
     }
 
     /// The value, if it is a collection of this type.
     #[inline]
     pub fn collection<T: Collection>(&self) -> Option<&T> {
-        body!(&self.0).map_or_else(|tiny| T::view_list(&tiny.list), T::view)
+        body!(&self.0).map_or_else(|tiny| T::view_list(&tiny.list), StoredValue::collection)
     }
 
     /// As [`Object::collection`], to be changed. [`Object::repack`] must follow a change of a list.
     #[inline]
     pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
         match body!(&mut self.0) {
-            Ok(value) => T::view_mut(value),
+            Ok(value) => value.collection_mut(),
             Err(tiny) => {
                 tiny.lent = OnceBox::new();
                 T::view_list_mut(&mut tiny.list)
@@ -154,20 +156,22 @@ impl Object {
     /// The value, whatever its type.
     #[inline]
     pub(crate) fn contents(&self) -> ValueRef<'_> {
-        body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), ValueRef::from)
+        body!(&self.0).map_or_else(|tiny| ValueRef::List(&tiny.list), StoredValue::contents)
     }
 
     /// The value, unless it is a tiny list.
     #[inline]
     pub(super) fn value_mut(&mut self) -> Option<&mut Value> {
-        body!(&mut self.0).ok()
+        body!(&mut self.0).ok().map(|Core(value)| value)
     }
 
     /// Changes the layout if a list has become tiny, or has ceased to be.
     #[inline]
     pub(super) fn repack(&mut self) {
         let is_misplaced = match body!(&self.0) {
-            Ok(value) => matches!(value, Value::List(list) if list.is_tiny() && !list.is_empty()),
+            Ok(value) => {
+                matches!(value, Core(Value::List(list)) if list.is_tiny() && !list.is_empty())
+            }
             Err(tiny) => !tiny.list.is_tiny(),
         };
         if is_misplaced {
@@ -178,8 +182,8 @@ impl Object {
     /// Lays the value out anew, under another key if one is given.
     fn rebuild(&mut self, key: Option<&[u8]>, deadline: Option<i64>) {
         let value = match body!(&mut self.0) {
-            Ok(value) => core::mem::replace(value, Value::String(Vec::new())),
-            Err(tiny) => core::mem::take(&mut tiny.list).into_value(),
+            Ok(value) => core::mem::replace(value, Core(Value::String(Vec::new()))),
+            Err(tiny) => Core(core::mem::take(&mut tiny.list).into_value()),
         };
         *self = Self::new(key.unwrap_or(self.key()), value, deadline, self.clock());
     }
@@ -235,7 +239,7 @@ impl Object {
             Layout::Expiring { key, .. } => key.heap_bytes(),
         };
         let unboxed = |tiny: &TinyList| tiny.list.heap_bytes() - size_of::<List>();
-        key_bytes + body!(&self.0).map_or_else(unboxed, Value::heap_bytes)
+        key_bytes + body!(&self.0).map_or_else(unboxed, StoredValue::heap_bytes)
     }
 
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
@@ -271,7 +275,7 @@ mod tests {
     #[test]
     fn a_deadline_can_be_set_and_removed() {
         for key in [&b""[..], b"key", &[b'k'; 19], &[b'k'; 20]] {
-            let mut object = Object::new(key, Value::String(Vec::new()), None, 7);
+            let mut object = Object::new(key, Core(Value::String(Vec::new())), None, 7);
             assert_eq!(object.clock(), 7);
             object.set_clock(CLOCK_MASK);
             for deadline in [None, Some(1), Some(i64::MIN), None, Some(i64::MAX)] {
@@ -294,7 +298,7 @@ mod tests {
             (&[b'k'; 19], Some(5)),
             (&[b'k'; 20], Some(i64::MAX)),
         ] {
-            let mut object = Object::new(key, List::default().into_value(), None, 7);
+            let mut object = Object::new(key, Core(List::default().into_value()), None, 7);
             object.set_deadline(deadline);
             for len in (1..=40).chain((1..40).rev()) {
                 let list = object.collection_mut::<List>().unwrap();

@@ -1,7 +1,7 @@
 //! Finds the keys that a policy would miss least: the worst of one large sample over all databases (decision 0026).
 
 use super::access::TICKS_PER_SECOND;
-use super::{AccessReader, AccessTracking, Entry, EvictionPolicy, Keyspace};
+use super::{AccessReader, AccessTracking, Entry, Keyspace, Policy};
 use crate::segmented::{Keyed, Place, SegmentedTable};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -30,7 +30,7 @@ const LOOKUP_COST: usize = 8;
 pub struct Victims {
     /// Database and hash.
     pub(super) keys: Vec<(u32, u64)>,
-    pub(super) policy: EvictionPolicy,
+    pub(super) policy: Policy,
     cut: i64,
     bar: i64,
 }
@@ -68,7 +68,7 @@ impl Candidate {
 
 struct Sample<'a> {
     keyspace: &'a Keyspace,
-    policy: EvictionPolicy,
+    policy: Policy,
     reader: AccessReader,
     has_foreign_keys: bool,
     mean_bytes: u32,
@@ -80,18 +80,19 @@ struct Sample<'a> {
 
 impl Keyspace {
     /// How many keys `policy` may evict.
-    pub fn evictable_len(&self, policy: EvictionPolicy) -> usize {
+    #[doc(hidden)]
+    pub fn count_evictable(&self, policy: Policy) -> usize {
         let own = self.own_usage();
         let keys = if policy.wants_expiry() {
             own.expiring
         } else {
             own.keys
         };
-        keys * usize::from(policy != EvictionPolicy::NoEviction)
+        keys * usize::from(policy != Policy::NoEviction)
     }
 
-    fn compared_per_victim(&self, policy: EvictionPolicy) -> usize {
-        if !policy.ranks_by_use() && policy != EvictionPolicy::VolatileTtl {
+    fn compared_per_victim(&self, policy: Policy) -> usize {
+        if !policy.ranks_by_use() && policy != Policy::VolatileTtl {
             return 1;
         }
         let usual = self.eviction_samples.clamp(1, MOST_SAMPLES) as usize * SAMPLE_FACTOR;
@@ -107,8 +108,9 @@ impl Keyspace {
     }
 
     /// Samples the keys and returns those to evict; `None` if no key is evictable.
-    pub fn choose_victims(&mut self, policy: EvictionPolicy, now: Now) -> Option<Victims> {
-        let eligible = Some(self.evictable_len(policy)).filter(|count| *count > 0)?;
+    #[doc(hidden)]
+    pub fn sample_victims(&mut self, policy: Policy, now: Now) -> Option<Victims> {
+        let eligible = Some(self.count_evictable(policy)).filter(|count| *count > 0)?;
         let per_victim = self.compared_per_victim(policy);
         let mut rng = Rng::from_seed(self.rng.next_u64());
         let wanted = eligible.min(VICTIMS * per_victim);
@@ -138,7 +140,7 @@ impl Sample<'_> {
     /// Returns how many keys the candidates are the worst of.
     fn draw(&mut self, per_victim: usize, rng: &mut Rng) -> usize {
         let (keys, expiring) = (self.keyspace.len(), self.keyspace.expires_len());
-        if self.policy == EvictionPolicy::VolatileTtl && self.eligible == expiring {
+        if self.policy == Policy::VolatileTtl && self.eligible == expiring {
             self.take_deadlines(VICTIMS * SAMPLE_FACTOR, |_| true);
             return self.wanted;
         }
@@ -195,7 +197,7 @@ impl Sample<'_> {
         }
         let (score, weight) = if self.policy.ranks_by_use() {
             self.reader.rank(entry, self.mean_bytes)
-        } else if self.policy == EvictionPolicy::VolatileTtl {
+        } else if self.policy == Policy::VolatileTtl {
             (entry.deadline_ms().map_or(0, i64::saturating_neg), 0)
         } else {
             (0, 0)

@@ -1,7 +1,7 @@
 //! What a shard is told at its start.
 
 use super::process::Process;
-use kevy_config::Settings;
+use kevy_config::internal::Settings;
 use kevy_log::JournalConfig;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
@@ -28,6 +28,42 @@ pub struct ShardConfig {
     pub election: Option<MemberConfig>,
     /// What the node remembers of scopes, if there are any.
     pub scopes: Option<ScopesConfig>,
+    /// Thresholds that users cannot set.
+    pub tuning: Tuning,
+}
+
+/// Thresholds that suit a real server. The simulator lowers them, so that its few keys and requests reach the same code.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// Batches evict by themselves only with this many evictable keys per store. With fewer, the batches under way could run out of victims.
+    pub fewest_evictable_keys: u64,
+    /// The least cost of a part that is sent to an owner which accepts no connections, and so has nothing else to do.
+    pub compute_only_cost: usize,
+    /// Whether a pipeline of any length becomes a batch if its first key belongs to such an owner.
+    pub always_batches_for_compute_only: bool,
+    /// How many bytes of writes the backlog reserves for a replica that is in a full sync.
+    pub sync_reserve_bytes: usize,
+}
+
+impl Tuning {
+    /// The thresholds for workloads of a few keys and short pipelines.
+    pub const SMALL: Self = Self {
+        fewest_evictable_keys: 8,
+        compute_only_cost: 0,
+        always_batches_for_compute_only: true,
+        sync_reserve_bytes: 0,
+    };
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            fewest_evictable_keys: 4096,
+            compute_only_cost: 8,
+            always_batches_for_compute_only: false,
+            sync_reserve_bytes: kevy_proto::pacing::SYNC_RESERVE_BYTES,
+        }
+    }
 }
 
 /// The node's identity and limits in replication.

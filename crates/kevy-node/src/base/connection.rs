@@ -2,7 +2,6 @@
 
 use super::Env;
 use core::net::IpAddr;
-use kevy_config::Settings;
 use kevy_proto::ids::ShardId;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -61,9 +60,6 @@ pub struct Peer {
     /// client's ([`Door::is_for_clients`]), `usize::MAX` for one that the host has no room for.
     pub connected_total: usize,
 }
-
-/// Raises the limit on open files for the `maxclients` of these settings, and returns how many clients fit.
-pub type FitClients = fn(&Settings) -> u32;
 
 /// Connections that the host has to serve. Each is in a queue at most once a turn, so their number bounds the queues.
 #[derive(Debug, Default)]

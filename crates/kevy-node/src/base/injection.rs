@@ -182,11 +182,6 @@ impl Env {
                 .is_some_and(|ask| ask(stores))
     }
 
-    #[inline]
-    pub(crate) fn is_simulated(&self) -> bool {
-        cfg!(feature = "mutations") && self.injection.is_contended.is_some()
-    }
-
     /// Whether a simulation wants a batch made of requests that are too few to be worth one.
     #[inline]
     pub(crate) fn forces_batch(&mut self) -> bool {

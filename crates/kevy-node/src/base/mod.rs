@@ -12,8 +12,8 @@ mod signals;
 mod spread;
 mod time;
 
-pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig};
-pub use connection::{Door, FitClients, Peer, Slot};
+pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning};
+pub use connection::{Door, Peer, Slot};
 pub(crate) use events::NodeEvent;
 pub use injection::{Injection, Mutation};
 pub(crate) use sharing::Sharing;
@@ -26,9 +26,10 @@ pub(crate) use time::Lease;
 pub use memory::GroupMemory;
 pub(crate) use memory::{Followed, SharedGroup};
 
+use crate::compat::FitClients;
 use connection::Sockets;
-use kevy_config::eviction::Eviction;
-use kevy_config::{ReplicationRole, Settings, Startup};
+use kevy_config::ReplicationRole;
+use kevy_config::internal::Settings;
 use kevy_elect::Membership;
 use kevy_member::Router;
 use kevy_proto::election::NodeId;
@@ -64,24 +65,17 @@ impl From<Result<(), ErrorReply>> for Reply {
 
 /// The environment of one shard.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Env {
     config: ShardConfig,
     /// The settings in force here: those of the start, changed by `CONFIG SET`.
     settings: Settings,
-    /// The other settings, which all shards share.
-    startup: Arc<Mutex<Startup>>,
+    /// The newest settings of the process. `CONFIG SET` changes them, and then tells each shard to take a copy.
+    shared_settings: Arc<Mutex<Settings>>,
     group: Arc<SharedGroup>,
     /// `[cluster] peers`, and the members that it is about to remove.
     membership: Option<Membership>,
     commit: &'static str,
     map: SlotMap,
-    /// How many databases clients may name.
-    databases: u32,
-    /// `[cluster] node_local`.
-    is_node_local: bool,
-    /// Copied from `startup` whenever the settings change.
-    eviction: Eviction,
     /// `maxmemory-clients`; 0 if there is no limit.
     client_memory_bytes: u64,
     /// `adaptive-shards`.
@@ -115,18 +109,15 @@ impl Env {
             commit: "00000000",
             had_scopes: memory.had_scopes,
             is_stuck: false,
-            startup: Arc::default(),
+            shared_settings: Arc::new(Mutex::new(settings.clone())),
             group: Arc::new(SharedGroup::new(memory, settings.server.threads)),
             membership: settings
                 .membership()
                 .ok()
                 .flatten()
                 .map(|of| of.including(former_peers)),
-            databases: kevy_config::DEFAULT_DATABASES,
-            is_node_local: false,
-            eviction: Eviction::default(),
-            client_memory_bytes: 0,
-            is_adaptive: true,
+            client_memory_bytes: settings.client_memory_bytes(),
+            is_adaptive: settings.adapts_shards(),
             spread: Spread::over_all(settings.server.threads),
             router: config.router(former_peers).map(Arc::new),
             now: config.now,
@@ -145,12 +136,12 @@ impl Env {
 
     #[inline]
     pub(crate) fn databases(&self) -> u32 {
-        self.databases
+        self.settings.server.databases
     }
 
     #[inline]
     pub(crate) fn is_node_local(&self) -> bool {
-        self.is_node_local
+        self.settings.cluster.node_local
     }
 
     pub(crate) fn commit(&self) -> &'static str {
@@ -161,37 +152,33 @@ impl Env {
         self.commit = commit;
     }
 
-    pub(crate) fn startup(&self) -> MutexGuard<'_, Startup> {
-        self.startup.lock()
-    }
-
-    pub(crate) fn set_startup(&mut self, startup: Startup) {
-        self.databases = startup.databases.max(1);
-        self.is_node_local = startup.node_local;
-        *self.startup() = startup;
-        self.read_startup();
-    }
-
-    /// Copies the shared settings that are read too often to take their lock.
-    pub(crate) fn read_startup(&mut self) {
-        let startup = self.startup.lock();
-        let eviction = startup.eviction;
-        self.is_adaptive = startup.adaptive_shards && startup.assumed_cores == 0;
-        self.client_memory_bytes = eviction.clients.bytes(self.settings.server.maxmemory);
-        self.eviction = eviction;
-    }
-
-    pub(crate) fn eviction(&self) -> Eviction {
-        self.eviction
-    }
-
     #[inline]
     pub(crate) fn client_memory_bytes(&self) -> u64 {
         self.client_memory_bytes
     }
 
-    pub(crate) fn join(&mut self, startup: Arc<Mutex<Startup>>, group: Arc<SharedGroup>) {
-        (self.startup, self.group) = (startup, group);
+    pub(crate) fn join(&mut self, settings: Arc<Mutex<Settings>>, group: Arc<SharedGroup>) {
+        (self.shared_settings, self.group) = (settings, group);
+    }
+
+    pub(crate) fn shared_settings(&self) -> &Arc<Mutex<Settings>> {
+        &self.shared_settings
+    }
+
+    pub(crate) fn set_settings(&mut self, settings: Settings) {
+        self.is_adaptive = settings.adapts_shards();
+        self.client_memory_bytes = settings.client_memory_bytes();
+        self.settings = settings;
+    }
+
+    #[inline]
+    pub(crate) fn tuning(&self) -> &Tuning {
+        &self.config.tuning
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_tuning(&mut self, tuning: Tuning) {
+        self.config.tuning = tuning;
     }
 
     /// Whether the last run of this member had scopes.
@@ -375,8 +362,9 @@ impl Env {
         self.wakes.drain(..)
     }
 
-    pub(crate) fn client_fitter(&self) -> Option<FitClients> {
-        self.fit_clients
+    /// Asks the host to make room for the `maxclients` of `settings`. Returns how many clients fit, if the host has a limit.
+    pub(crate) fn fit_clients(&self, settings: &Settings) -> Option<u32> {
+        self.fit_clients.map(|fit| fit(&settings.into()))
     }
 
     pub(crate) fn set_client_fitter(&mut self, fit: Option<FitClients>) {

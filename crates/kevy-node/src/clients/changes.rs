@@ -19,7 +19,7 @@ const VICTIMS_PER_STEP: usize = 1000;
 impl Clients {
     /// Puts the settings into force in a store that is latched.
     pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
-        stores.get(id).configure(env.settings(), env.eviction());
+        stores.get(id).configure(env.settings());
         self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
     }
 

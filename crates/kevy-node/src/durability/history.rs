@@ -64,12 +64,10 @@ impl Durability {
     /// Passes the settings on. Called by the cron.
     pub(crate) fn limit_history(&self, env: &Env) {
         if let Some(archive) = self.history.archive.as_ref().filter(|_| self.is_owner) {
-            let limits = {
-                let startup = env.startup();
-                Limits {
-                    seconds: startup.history_seconds,
-                    bytes: startup.history_max_size,
-                }
+            let settings = &env.settings().persistence;
+            let limits = Limits {
+                seconds: settings.history_seconds,
+                bytes: settings.history_max_size,
             };
             archive.set_limits(self.has_files().then_some(limits));
             // A new log has no time before its first frame is written.

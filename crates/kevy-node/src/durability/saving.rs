@@ -102,7 +102,7 @@ impl Durability {
     pub(crate) fn refusal_of_failed_save(&self, env: &Env) -> Option<ErrorReply> {
         let saving = self.saving();
         let has_failed = self.has_save_points(env) && saving.status.lock().has_failed;
-        (has_failed && env.startup().stop_writes_on_bgsave_error).then_some(SAVE_FAILS)
+        (has_failed && env.settings().persistence.stop_writes_on_bgsave_error).then_some(SAVE_FAILS)
     }
 
     /// What `INFO` and `LASTSAVE` tell without a log, given the changes that all stores have counted.

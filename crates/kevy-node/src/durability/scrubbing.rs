@@ -53,7 +53,7 @@ impl Durability {
             .then(|| self.shared.log.lock())
             .flatten();
         let log = log.filter(|log| log.is_serving);
-        let rate = u128::from(env.startup().scrub_rate);
+        let rate = u128::from(env.settings().persistence.scrub_rate);
         let bytes = (rate * interval.as_millis()).div_ceil(1000);
         scrub.grant(if log.is_some() {
             u64::try_from(bytes).unwrap_or(u64::MAX)

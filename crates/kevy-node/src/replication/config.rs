@@ -4,7 +4,6 @@ use super::backlog::tail_bytes;
 use crate::base::{Env, Mutation};
 use kevy_proto::election::NodeId;
 use kevy_proto::ids::ShardId;
-use kevy_proto::pacing::SYNC_RESERVE_BYTES;
 use kevy_proto::replication::{Capabilities, History, Position};
 use kevy_proto::rng::Rng;
 use kevy_replicate::{Sink, SinkConfig, Source, SourceConfig};
@@ -13,13 +12,7 @@ use std::time::Duration;
 /// A source for this node, whose state is of this history.
 pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     let mut source = Source::new(source_config(env), history, offset);
-    // Simulated writes are too few to exceed a fixed reserve.
-    let reserve_bytes = if env.is_simulated() {
-        0
-    } else {
-        SYNC_RESERVE_BYTES
-    };
-    source.set_sync_reserve(reserve_bytes);
+    source.set_sync_reserve(env.tuning().sync_reserve_bytes);
     apply_voters(env, &mut source);
     source
 }

@@ -395,7 +395,7 @@ impl Replication {
 
     /// A connection to the primary was made. False if it is not wanted.
     pub(super) fn redis_connected(&mut self, env: &Env, link: LinkId) -> bool {
-        let credentials = env.startup().credentials.clone();
+        let credentials = env.settings().replication.credentials.clone();
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
             return false;
         };

@@ -8,7 +8,7 @@ use crate::exec::{Answer, ClientFilter, KeepRequest, Query, Summary};
 use crate::scopes::ScopeRequest;
 use crate::store::ScopeSet;
 use bytes::Bytes;
-use kevy_config::{AppendFsync, Settings};
+use kevy_config::AppendFsync;
 use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::ErrorReply;
 use std::collections::BTreeSet;
@@ -16,15 +16,7 @@ use std::collections::BTreeSet;
 impl Shard {
     /// Answers a question about this shard, or does what was asked.
     pub(super) fn answer(&mut self, caller: Caller, query: Query) {
-        // The answer covers all that the asking client has written.
-        self.scripts.sync_libraries();
-        if self.replication.is_some() && matches!(query, Query::Summary { .. }) {
-            self.log_all();
-        }
-        self.update_figures();
-        if !matches!(query, Query::Summary { .. }) {
-            self.stores.release();
-        }
+        self.prepare_answer(matches!(query, Query::Summary { .. }));
         let answer = match query {
             Query::Summary { histograms } => Answer::Summary(self.summary_with(histograms)),
             Query::Clients(filter) => Answer::Clients(self.client_lines(&filter)),
@@ -32,7 +24,10 @@ impl Shard {
             Query::Unblock(connection, with_error) => {
                 Answer::Count(self.unblock(connection, with_error))
             }
-            Query::Configure(settings) => return self.take_settings(caller, *settings),
+            Query::Configure(settings) => {
+                self.share_released_settings(&settings);
+                return self.take_settings(caller);
+            }
             Query::Observe(observation) => Answer::Observed(Box::new(self.observe(observation))),
             // The asking shard has already reset its own counters and those of the stores.
             Query::ResetStats if caller.0 == self.env.id() => Answer::Done,
@@ -89,6 +84,18 @@ impl Shard {
             | Query::FlushScripts => Answer::Done,
         };
         self.reply(caller, answer);
+    }
+
+    pub(super) fn prepare_answer(&mut self, is_summary: bool) {
+        // The answer covers all that the asking client has written.
+        self.scripts.sync_libraries();
+        if self.replication.is_some() && is_summary {
+            self.log_all();
+        }
+        self.update_figures();
+        if !is_summary {
+            self.stores.release();
+        }
     }
 
     /// Latches this shard's store, and brings up to date what requests leave for later.
@@ -166,9 +173,9 @@ impl Shard {
         })
     }
 
-    fn take_settings(&mut self, caller: Caller, settings: Settings) {
+    pub(super) fn take_settings(&mut self, caller: Caller) {
         let was_always = self.env.settings().persistence.appendfsync == AppendFsync::Always;
-        self.configure(settings);
+        self.configure();
         self.own_store();
         self.clients
             .configure_store(&self.env, &mut self.stores, self.env.id());

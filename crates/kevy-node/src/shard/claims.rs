@@ -1,8 +1,8 @@
 //! What happens when a claim on a store is granted.
 
 use super::Shard;
-use crate::exec::{Lent, Lock, Message};
-use crate::store::{Access, Claim, Ticket, Waiting};
+use crate::exec::Message;
+use crate::store::{Access, Ticket, Waiting};
 use kevy_proto::ids::TransactionId;
 
 impl Shard {
@@ -26,7 +26,7 @@ impl Shard {
         match waiting {
             Waiting::Holder(id, access) => {
                 self.hold(id, ticket, access);
-                self.send(id.coordinator, Message::Granted(id, Lent::default()));
+                self.send(id.coordinator, Message::Granted(id));
             }
             Waiting::Reload(id) => {
                 self.hold(id, ticket, Access::Exclusive);
@@ -50,14 +50,5 @@ impl Shard {
             self.publish_admission();
             self.run_granted(granted);
         }
-    }
-
-    /// A shard asks for a claim.
-    pub(super) fn take_lock(&mut self, lock: &Lock) {
-        let access = match lock.claim {
-            Claim::Whole(access) => access,
-            Claim::Keys(_) => Access::Exclusive,
-        };
-        self.claim(Waiting::Holder(lock.transaction, access));
     }
 }

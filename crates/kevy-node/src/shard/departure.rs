@@ -73,7 +73,7 @@ impl Shard {
     /// Shuts the process down once its replicas allow it. `caller` is answered then, or when the shutdown is aborted.
     pub(super) fn depart(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
-        let timeout = Duration::from_secs(self.env.startup().shutdown_timeout);
+        let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
         let is_new = self.lifecycle.departure.is_none();
         let departure = self.lifecycle.departure.get_or_insert(Departure {
             id,

@@ -4,6 +4,7 @@ use super::Shard;
 use crate::exec::{Answer, Control, ControlMessage, ControlRequest, Message};
 use crate::replication::{Replication, Side};
 use crate::scopes::ScopeMessage;
+use crate::store::Waiting;
 use kevy_proto::ids::{ShardId, TransactionId};
 
 impl Shard {
@@ -32,6 +33,10 @@ impl Shard {
                     }
                 };
                 self.reply((from, id), answer);
+            }
+            ControlMessage::Configure(id) => {
+                self.prepare_answer(false);
+                self.take_settings((from, id));
             }
             ControlMessage::Keep(id, phase) => self.take_phase((from, id), phase),
             ControlMessage::PrepareShutdown(id) => self.prepare_shutdown(id),
@@ -122,7 +127,6 @@ impl Shard {
         }
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the retired messages")]
     pub(super) fn dispatch_message(&mut self, from: ShardId, message: Message) {
         let is_sweep = message.is_sweep();
         self.prepare_for(&message);
@@ -132,8 +136,8 @@ impl Shard {
             Message::Dispatch(pipelines) => self.run_delegated(pipelines),
             Message::Dispatched(pipelines) => self.take_pipelines(pipelines),
             Message::Wake => {}
-            Message::Lock(lock) => self.take_lock(&lock),
-            Message::Granted(id, _) => _ = self.take_grant(from, id),
+            Message::Claim(id, access) => self.claim(Waiting::Holder(id, access)),
+            Message::Granted(id) => _ = self.take_grant(from, id),
             Message::Release(id) => self.release_claim(id),
             Message::Opened => {
                 self.durability.note_opened(&self.env);
@@ -170,7 +174,6 @@ impl Shard {
             Message::Control(control) => self.take_control(from, &control),
             Message::ShutDown => self.handle_shutdown(),
             Message::Goodbye => self.count_goodbye(),
-            retired => debug_assert!(false, "no shard sends {retired:?}"),
         }
         if is_sweep {
             self.clients.end_sweep();

@@ -6,11 +6,12 @@
 mod attending;
 
 use super::Shard;
-use super::host::{Event, Host, Patience, Received, Sent};
+use super::host::{Event, Patience, Received, Sent};
 use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
 use crate::exec::{BATCH_KEYS, Shared};
+use crate::shard::mesh::Host;
 use kevy_log::{DiskOperation, DiskTask};
 use kevy_proto::time::Instant;
 use smallvec::SmallVec;
@@ -35,7 +36,7 @@ const WRITES_PER_TURN: usize = 2;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
 
-/// Runs `shard` on `host` until it has shut down. Calls `on_open` once it serves clients.
+/// Runs `shard` on `host` until it has shut down. Any [`host::Host`](crate::host::Host) will do. Calls `on_open` once it serves clients.
 ///
 /// # Errors
 /// What [`Transport::wait`](crate::host::Transport::wait) says: the host cannot go on. Or what the shard says: its data
@@ -420,7 +421,7 @@ fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
         let Some((from, message)) = received else {
             return false;
         };
-        shard.handle_message(from, message);
+        shard.deliver(from, message);
     }
     true
 }
@@ -434,10 +435,10 @@ fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
     let mut blocked = false;
     for at in (0..shard.outbox.receivers().len()).rev() {
         let to = shard.outbox.receivers()[at];
-        while let Some(message) = shard.poll_message(to) {
+        while let Some(message) = shard.next_message(to) {
             let sent = host.borrow_mut().send_message(to, message);
             if let Err(message) = sent {
-                shard.take_back(to, message);
+                shard.outbox.push_front(to, message);
                 blocked = true;
                 break;
             }

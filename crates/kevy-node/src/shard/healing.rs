@@ -2,9 +2,11 @@
 //! as a copy until it has resynced.
 
 use super::switching::read_state;
+pub use crate::compat::set_damage_aside;
 use crate::election::{BallotError, read_ballot};
 use crate::scopes::{ScopesError, read_scopes};
-use kevy_config::{ReplicationRole, Settings, Startup};
+use kevy_config::ReplicationRole;
+use kevy_config::internal::Settings;
 use kevy_elect::Memory;
 use kevy_log::{
     ASIDE_PREFIX, AsideReason, DirectoryFault, Disk, DiskAction, MOST_COPIES_ASIDE, is_aside_full,
@@ -39,7 +41,8 @@ pub enum DataSource {
 
 impl DataSource {
     /// `None` for a node that has nobody to ask.
-    pub fn of(settings: &Settings) -> Option<Self> {
+    #[doc(hidden)]
+    pub fn for_settings(settings: &Settings) -> Option<Self> {
         let has_peers = matches!(settings.membership(), Ok(Some(of)) if of.members().len() > 1);
         if settings.has_scopes() {
             has_peers.then_some(Self::ScopeMembers)
@@ -87,10 +90,11 @@ impl From<ScopesError> for HealingError {
 ///
 /// # Errors
 /// If the disk fails, or has damaged too many copies already.
-pub async fn set_damage_aside(
+#[doc(hidden)]
+pub async fn set_damaged_files_aside(
     disk: &mut impl Disk,
     source: DataSource,
-    startup: &Startup,
+    settings: &Settings,
     unix_ms: i64,
 ) -> Result<Option<String>, HealingError> {
     if !is_damaged(disk).await {
@@ -112,7 +116,12 @@ pub async fn set_damage_aside(
         return Ok(None);
     }
     // Move the imported Redis files too, or the next start would load them again.
-    let imported: Vec<_> = startup.redis_files.iter().map(String::as_str).collect();
+    let imported: Vec<_> = settings
+        .persistence
+        .redis_files
+        .iter()
+        .map(String::as_str)
+        .collect();
     Ok(set_aside(disk, reason, &imported, unix_ms).await?)
 }
 
@@ -121,7 +130,7 @@ pub async fn set_damage_aside(
 /// # Errors
 /// If the disk fails.
 pub async fn reset(disk: &mut impl Disk, unix_ms: i64) -> Result<Option<String>, HealingError> {
-    let imported = Startup::default().redis_files;
+    let imported = Settings::default().persistence.redis_files;
     // The state goes first, so that a crash cannot leave a member that vouches for data that it lacks.
     let mut first = STATE_FILES.to_vec();
     first.extend(imported.iter().map(String::as_str));

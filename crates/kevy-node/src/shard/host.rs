@@ -4,12 +4,11 @@
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
 
-use crate::base::Injection;
-pub use crate::base::{Clock, Door, FitClients, Peer, Slot};
+pub use crate::base::{Clock, Door, Peer, Slot};
 #[doc(hidden)]
 pub use crate::base::{Load, Spread};
+pub use crate::compat::{FitClients, Host, Mesh};
 pub use crate::durability::ProxySync;
-use crate::exec::Message;
 pub use crate::store::{Garbage, Reclaimer};
 pub use kevy_log::Disk;
 use kevy_log::{DiskOperation, DiskResult, DiskTask};
@@ -18,11 +17,6 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::io::{self, IoSlice};
 use std::time::Duration;
-
-/// Everything one shard's driver needs.
-pub trait Host: Transport + Mesh + Clock + Storage {}
-
-impl<H: Transport + Mesh + Clock + Storage> Host for H {}
 
 /// Gives random numbers: seeds for hashers and generators. The simulator's come from its seed.
 pub trait Entropy {
@@ -195,33 +189,6 @@ pub trait Transport {
 
     /// Stops accepting connections, replicas' too, for a clean shutdown.
     fn stop_accepting(&mut self);
-}
-
-/// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.
-pub trait Mesh {
-    /// Queues `message` for `to` and wakes that shard if it sleeps.
-    ///
-    /// # Errors
-    /// Gives the message back if the queue is full; the caller keeps it and stops reading from its clients meanwhile.
-    fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message>;
-
-    /// The next message for this shard, if there is one.
-    fn receive_message(&mut self) -> Option<(ShardId, Message)>;
-
-    /// Whether there are fewer cores than shards. Asked once.
-    fn shares_cores(&self) -> bool {
-        false
-    }
-
-    /// Removes those of `shards` that have certainly read all that has arrived for them so far, without waking them.
-    #[doc(hidden)]
-    fn retain_busy(&self, _shards: &mut Vec<ShardId>) {}
-
-    /// What a simulation injects into the shard. Asked once.
-    #[doc(hidden)]
-    fn injection(&mut self) -> Injection {
-        Injection::default()
-    }
 }
 
 /// The files of the data directory while the shard is at work: operations run beside its turns.

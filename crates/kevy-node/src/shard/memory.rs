@@ -65,7 +65,7 @@ impl Shard {
             held: self.stores.publish_held_bytes(before, bytes as u64),
             limit: (limit > 0).then(|| limit.saturating_add(self.stores.foreign_bytes())),
         };
-        if self.env.eviction().active_defrag && !self.durability.is_starting() {
+        if self.env.settings().memory.active_defrag && !self.durability.is_starting() {
             memory.compactor.plan(heap, self.env.now().monotonic);
         } else {
             memory.compactor = Compactor::default();

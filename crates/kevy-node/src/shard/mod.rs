@@ -25,6 +25,7 @@ pub mod host;
 mod keeper;
 mod loading;
 mod memory;
+pub(crate) mod mesh;
 mod moving;
 pub(crate) mod reporting;
 mod roles;
@@ -54,9 +55,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use crate::base::process::Process;
-pub use crate::base::{Injection, Mutation, ShardConfig};
+pub use crate::base::{Injection, Mutation};
 #[doc(hidden)]
 pub use crate::compat::SPARE_BATCHES;
+pub use crate::compat::ShardConfig;
 pub use crate::exec::{EXPIRED_PER_TURN, OUTBOX_MESSAGES};
 pub use shutdown::SHUTDOWN_GRACE;
 
@@ -124,14 +126,9 @@ struct Lifecycle {
 }
 
 impl Shard {
-    /// A shard without keys and sessions.
-    pub fn new(config: ShardConfig) -> Self {
-        Self::with_memory(config, &GroupMemory::default())
-    }
-
-    /// As `new`, for a node with a data directory. Otherwise a member that is being removed from
-    /// `[cluster] peers` counts as down, and an outside replica forgets its group at each start.
-    pub fn with_memory(config: ShardConfig, memory: &GroupMemory) -> Self {
+    /// A shard without keys and sessions. `memory` is what the data directory remembers of the group.
+    #[doc(hidden)]
+    pub fn create(config: crate::base::ShardConfig, memory: &GroupMemory) -> Self {
         let (env, commands) = (Env::new(config, memory), CommandTable::new());
         let (config, is_first) = (env.config(), env.id() == ShardId(0));
         let mut shard = Self {
@@ -162,19 +159,6 @@ impl Shard {
         shard
     }
 
-    /// Takes the settings that [`ShardConfig`] has no field for. To be called on every shard before its first turn.
-    pub fn set_startup(&mut self, startup: kevy_config::Startup) {
-        self.env.set_startup(startup);
-        if self.stores.has_joined() {
-            for id in self.env.all_shards() {
-                self.latch_alone(id);
-                self.clients
-                    .configure_store(&self.env, &mut self.stores, id);
-                self.stores.release();
-            }
-        }
-    }
-
     /// Names the commit that the program was built from, for `INFO`.
     pub fn set_commit(&mut self, commit: &'static str) {
         self.env.set_commit(commit);
@@ -191,7 +175,7 @@ impl Shard {
     fn share_with_parts(&mut self) {
         let shared = &self.shared;
         self.env
-            .join(Arc::clone(&shared.startup), Arc::clone(&shared.group_id));
+            .join(Arc::clone(&shared.settings), Arc::clone(&shared.group_id));
         self.metrics.join(Arc::clone(&shared.slow_log));
         self.stores.join(Arc::clone(&shared.stores));
         self.scripts.join(Arc::clone(&shared.scripts));
@@ -311,7 +295,8 @@ impl Shard {
     }
 
     /// Handles a message from another shard.
-    pub fn handle_message(&mut self, from: ShardId, message: Message) {
+    #[doc(hidden)]
+    pub fn deliver(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
         // Any message may stand for a wake-up.
         self.durability.look_again();
@@ -371,14 +356,10 @@ impl Shard {
     }
 
     /// The next message for the shard `to`.
-    pub fn poll_message(&mut self, to: ShardId) -> Option<Message> {
+    #[doc(hidden)]
+    pub fn next_message(&mut self, to: ShardId) -> Option<Message> {
         self.collect_messages();
         (to != self.env.id()).then(|| self.outbox.pop(to)).flatten()
-    }
-
-    /// Keeps a message that the queue to `to` had no room for; it is the first to be polled again.
-    pub fn take_back(&mut self, to: ShardId, message: Message) {
-        self.outbox.push_front(to, message);
     }
 
     /// Ends a handler: does what it has left to do, in a loop and without recursion, and leaves no latch held.

@@ -2,7 +2,7 @@
 
 use super::Shard;
 use crate::exec::{Message, Restart};
-use kevy_config::Settings;
+use kevy_config::internal::Settings;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use kevy_scope::Exit;
@@ -53,14 +53,13 @@ impl Shard {
     }
 
     fn restart_with(&mut self, settings: Settings, exit: Option<Exit>) -> bool {
-        let startup = self.env.startup().clone();
         let is_first = !self.is_shutting_down()
             && self
                 .shared
                 .restart
                 .set(Restart {
                     settings,
-                    startup,
+                    released: std::sync::OnceLock::new(),
                     exit,
                 })
                 .is_ok();

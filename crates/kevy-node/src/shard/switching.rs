@@ -1,10 +1,11 @@
 //! What a host does with the directory of a member whose group gets its first scope, or loses its last one (decision 0024).
 
 use super::healing::{HealingError, replace};
+pub use crate::compat::resume_scopes;
 use crate::election::read_ballot;
 use crate::exec::Restart;
 use crate::scopes::read_scopes;
-use kevy_config::Settings;
+use kevy_config::internal::Settings;
 use kevy_log::{AsideReason, DirectoryFault, Disk, DiskAction, set_aside};
 use kevy_proto::domain::{MAX_STATE_BYTES, State};
 use kevy_proto::election::{BALLOT_FILE, Ballot, Vote};
@@ -18,7 +19,8 @@ use std::io::ErrorKind;
 ///
 /// # Errors
 /// If the disk fails, or a newer version has written the member's state.
-pub async fn resume_scopes(
+#[doc(hidden)]
+pub async fn resume_removed_scopes(
     disk: &mut impl Disk,
     settings: &mut Settings,
 ) -> Result<(), HealingError> {
@@ -63,7 +65,14 @@ pub async fn prepare_restart(
         Some(_) => {
             // Move the imported Redis files too, or the next start would load them again.
             let mut first = vec![BALLOT_FILE, SCOPE_MEMORY_FILE, WRITERS_FILE];
-            first.extend(restart.startup.redis_files.iter().map(String::as_str));
+            first.extend(
+                restart
+                    .settings
+                    .persistence
+                    .redis_files
+                    .iter()
+                    .map(String::as_str),
+            );
             if let Some(aside) = set_aside(disk, AsideReason::Unwanted, &first, unix_ms).await? {
                 tracing::warn!(
                     "Moved this member's copy to {aside}; remove that once it has resynced from the primary"

@@ -103,7 +103,7 @@ impl Process {
         for (from, shard) in self.shards.iter_mut().enumerate() {
             shard.replicate();
             for to in 0..shard.shards() {
-                while let Some(message) = shard.poll_message(ShardId(to)) {
+                while let Some(message) = shard.next_message(ShardId(to)) {
                     self.queues
                         .entry((from as u16, to))
                         .or_default()
@@ -134,7 +134,7 @@ impl Process {
             .get_mut(&(from, to))
             .and_then(VecDeque::pop_front)
             .expect("not empty");
-        self.shards[usize::from(to)].handle_message(ShardId(from), message);
+        self.shards[usize::from(to)].deliver(ShardId(from), message);
         true
     }
 

@@ -10,10 +10,9 @@ use super::waiters::Waiters;
 use super::watches::Watches;
 use crate::base::Env;
 use hashbrown::HashMap;
-use kevy_config::eviction::Eviction;
-use kevy_config::{MaxmemoryPolicy, Settings};
+use kevy_config::internal::Settings;
 use kevy_engine::Effects;
-use kevy_engine::keyspace::{EvictionPolicy, ExpiryMode, Keyspace};
+use kevy_engine::keyspace::{ExpiryMode, Keyspace, Policy};
 use kevy_member::group::Changed;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
@@ -51,7 +50,7 @@ pub(crate) struct Store {
     /// This store's part of the process-wide count of memory.
     pub(super) reported_bytes: usize,
     pub(super) credit_bytes: usize,
-    pub(super) policy: EvictionPolicy,
+    pub(super) policy: Policy,
     /// The number of evictable keys at the last sample; `None` if the published scores are
     /// outdated.
     pub(super) ranked_keys: Option<usize>,
@@ -91,21 +90,21 @@ impl Store {
             is_limited: false,
             reported_bytes: 0,
             credit_bytes: 0,
-            policy: EvictionPolicy::NoEviction,
+            policy: Policy::NoEviction,
             ranked_keys: None,
         };
-        store.configure(settings, Eviction::default());
+        store.configure(settings);
         store
     }
 
     /// Takes the settings that concern keys.
-    pub(crate) fn configure(&mut self, settings: &Settings, eviction: Eviction) {
+    pub(crate) fn configure(&mut self, settings: &Settings) {
         self.is_limited = settings.server.maxmemory > 0;
         self.credit_bytes =
             super::ranking::credit_bytes(settings.server.maxmemory, settings.server.threads);
-        (self.policy, self.ranked_keys) = (eviction_policy(settings), None);
+        (self.policy, self.ranked_keys) = (settings.server.maxmemory_policy, None);
         let keyspace = &mut self.keyspace;
-        track_access(keyspace, settings, eviction);
+        track_access(keyspace, settings);
         keyspace.set_encoding_limits(settings.encoding.limits);
         keyspace.set_longest_string(settings.server.proto_max_bulk_len as usize);
         keyspace.want_events(settings.monitoring.notify_keyspace_events);
@@ -179,26 +178,13 @@ pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool
 }
 
 /// Lets a keyspace note what eviction needs.
-pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings, eviction: Eviction) {
-    keyspace.track_access_for(eviction_policy(settings));
-    keyspace.set_tiny_lfu(eviction.is_tiny_lfu);
-    keyspace.set_lrm(eviction.is_lrm);
-    keyspace.set_lfu_rates(eviction.lfu_log_factor, eviction.lfu_decay_time);
+pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings) {
+    keyspace.set_policy(settings.server.maxmemory_policy);
+    keyspace.set_lfu_rates(
+        settings.memory.lfu_log_factor,
+        settings.memory.lfu_decay_time,
+    );
     keyspace.set_eviction_samples(settings.memory.maxmemory_samples);
-}
-
-/// The engine's name for `maxmemory-policy`.
-pub(crate) fn eviction_policy(settings: &Settings) -> EvictionPolicy {
-    match settings.server.maxmemory_policy {
-        MaxmemoryPolicy::NoEviction => EvictionPolicy::NoEviction,
-        MaxmemoryPolicy::AllkeysLru => EvictionPolicy::AllKeysLru,
-        MaxmemoryPolicy::AllkeysLfu => EvictionPolicy::AllKeysLfu,
-        MaxmemoryPolicy::AllkeysRandom => EvictionPolicy::AllKeysRandom,
-        MaxmemoryPolicy::VolatileLru => EvictionPolicy::VolatileLru,
-        MaxmemoryPolicy::VolatileLfu => EvictionPolicy::VolatileLfu,
-        MaxmemoryPolicy::VolatileRandom => EvictionPolicy::VolatileRandom,
-        MaxmemoryPolicy::VolatileTtl => EvictionPolicy::VolatileTtl,
-    }
 }
 
 /// The key that an effect concerns; none if it concerns whole databases. For a change of libraries, some word.

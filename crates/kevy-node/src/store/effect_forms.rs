@@ -2,7 +2,7 @@
 
 use super::{Store, Stores};
 use crate::base::Env;
-use kevy_config::Settings;
+use kevy_config::internal::Settings;
 use kevy_engine::keyspace::RenameByName;
 
 /// Who reads a store's effects, besides the log and a Redis.

@@ -31,7 +31,7 @@ use admission::AdmissionView;
 use claims::Claims;
 pub(crate) use claims::Waiting;
 use committing::Committing;
-pub(crate) use data::{Replacement, Store, eviction_policy, key_of, track_access};
+pub(crate) use data::{Replacement, Store, key_of, track_access};
 pub(crate) use database_key::{DatabaseKey, KeyRef};
 use std::cell::Cell;
 
@@ -42,7 +42,7 @@ use kevy_proto::ids::ShardId;
 use crossbeam_utils::CachePadded;
 use kevy_proto::time::{Instant, UnixMillis};
 use latches::Latch;
-pub(crate) use lock_table::{Access, Claim, Ticket};
+pub(crate) use lock_table::{Access, Ticket};
 use ordered_keys::OrderedKeys;
 use parking_lot::{ArcMutexGuard, RawMutex};
 pub(crate) use readers::Listeners;

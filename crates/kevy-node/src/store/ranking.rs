@@ -5,7 +5,7 @@
 use super::Stores;
 use super::data::Store;
 use crossbeam_utils::CachePadded;
-use kevy_engine::keyspace::{EvictionPolicy, Victims};
+use kevy_engine::keyspace::{Policy, Victims};
 use kevy_member::Router;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
@@ -95,7 +95,7 @@ impl Ranking {
         }
         let (published, keys) = (
             &self.by_store[id.index()],
-            store.keyspace.evictable_len(store.policy),
+            store.keyspace.count_evictable(store.policy),
         );
         published.keys.store(keys, Relaxed);
         let all = store.keyspace.used_bytes() + store.tracking.heap_bytes();
@@ -198,16 +198,16 @@ impl Stores {
     }
 
     /// Samples a latched store, and publishes the scores.
-    pub(crate) fn choose_victims(
+    pub(crate) fn sample_victims(
         &mut self,
         id: ShardId,
-        policy: EvictionPolicy,
+        policy: Policy,
         now: Now,
     ) -> Option<Victims> {
         self.advance_age(id);
         let store = self.get(id);
-        let victims = store.keyspace.choose_victims(policy, now);
-        store.ranked_keys = Some(store.keyspace.evictable_len(store.policy));
+        let victims = store.keyspace.sample_victims(policy, now);
+        store.ranked_keys = Some(store.keyspace.count_evictable(store.policy));
         let published = &self.shared.ranking.by_store[id.index()];
         (published.cut).store(victims.as_ref().map_or(i64::MIN, Victims::cut), Relaxed);
         (published.bar).store(victims.as_ref().map_or(i64::MIN, Victims::bar), Relaxed);
@@ -238,7 +238,7 @@ impl Stores {
         if std::mem::replace(&mut self.evicted_before, evicted) != evicted && self.own().is_limited
         {
             let policy = self.own().policy;
-            self.choose_victims(self.own, policy, now);
+            self.sample_victims(self.own, policy, now);
         } else {
             self.own().ranked_keys = None;
             self.advance_age(self.own);

@@ -3,7 +3,7 @@
 
 use super::{Store, Stores};
 use crate::base::{Env, Mutation};
-use kevy_config::Settings;
+use kevy_config::internal::Settings;
 use kevy_engine::keyspace::ExpiryMode;
 use kevy_engine::value::hash::LATEST_DEADLINE_MS;
 use kevy_engine::{Effects, Keyspace};

@@ -6,9 +6,10 @@ use crate::reply::{Reply, Request, elements, request};
 use crate::turmoil_host::NodeClock;
 use bytes::BytesMut;
 use kevy_node::host::{Door, Peer, Slot};
+use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
-use kevy_node::settings::Settings;
-use kevy_node::shard::{Process, Shard, ShardConfig};
+use kevy_node::settings::internal::Settings;
+use kevy_node::shard::{Process, Shard};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{ReplyDecoder, encode_request};
 use std::collections::{BTreeMap, BTreeSet};
@@ -198,7 +199,7 @@ fn one_shard(connections: usize) -> Shard {
     let mut settings = Settings::default();
     settings.server.threads = 1;
     settings.persistence.aof = false;
-    let mut shard = Shard::new(ShardConfig {
+    let config = ShardConfig {
         id: ShardId(0),
         settings: Arc::new(settings),
         seed: 0,
@@ -208,7 +209,9 @@ fn one_shard(connections: usize) -> Shard {
         replication: ReplicationConfig::default(),
         election: None,
         scopes: None,
-    });
+        tuning: Tuning::default(),
+    };
+    let mut shard = Shard::create(config, &kevy_node::shard::GroupMemory::default());
     for index in 0..connections {
         let peer = Peer {
             door: Door::Main,

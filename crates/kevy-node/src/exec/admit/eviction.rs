@@ -3,14 +3,10 @@
 use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::shard::Shard;
-use crate::store::{Dependencies, Store, eviction_policy};
-use kevy_engine::keyspace::EvictionPolicy;
+use crate::store::{Dependencies, Store};
+use kevy_engine::keyspace::Policy;
 use kevy_proto::ids::ShardId;
 
-/// Batches evict by themselves only with this many evictable keys per store. With fewer, those
-/// under way could run out.
-const FEWEST_CANDIDATES: u64 = 4096;
-const SIMULATED_CANDIDATES: u64 = 8;
 /// Batches are admitted until the keys exceed the limit by this fraction of it. That happens if the
 /// best victims lie in other stores.
 const OVERSHOOT_PART: u64 = 256;
@@ -45,16 +41,12 @@ impl Shard {
     /// What is left to free once eviction has begun.
     fn wanted_bytes(&self, dataset_bytes: u64) -> u64 {
         let limit_bytes = self.env.settings().server.maxmemory;
-        self.excess_bytes(dataset_bytes + EvictionPolicy::headroom_bytes(limit_bytes))
+        self.excess_bytes(dataset_bytes + Policy::headroom_bytes(limit_bytes))
     }
 
     /// Whether the parts of a batch can be left to make room.
     pub(in crate::exec) fn may_evict_in_parts(&self) -> bool {
-        let fewest = if self.env.is_simulated() {
-            SIMULATED_CANDIDATES
-        } else {
-            FEWEST_CANDIDATES
-        };
+        let fewest = self.env.tuning().fewest_evictable_keys;
         self.stores.evictable_keys() >= fewest * u64::from(self.shards())
             && self.excess_bytes(self.stores.own_bytes())
                 <= self.env.settings().server.maxmemory / OVERSHOOT_PART
@@ -81,9 +73,9 @@ impl Shard {
 
     /// Whether `maxmemory` is set, with a policy that may find nothing to evict.
     pub(in crate::exec) fn may_run_out_of_memory(&self) -> bool {
-        let policy = eviction_policy(self.env.settings());
+        let policy = self.env.settings().server.maxmemory_policy;
         self.env.settings().server.maxmemory > 0
-            && (policy == EvictionPolicy::NoEviction || policy.wants_expiry())
+            && (policy == Policy::NoEviction || policy.wants_expiry())
     }
 
     /// Whether memory is short with what a latched store has gained, and no key may be evicted.
@@ -138,11 +130,11 @@ impl Shard {
     /// Samples a latched store, and evicts what it finds if it is still that store's turn.
     fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
         let policy = if self.env.is_mutant(Mutation::EvictsAnyKey) {
-            EvictionPolicy::AllKeysRandom
+            Policy::AllKeysRandom
         } else {
-            eviction_policy(self.env.settings())
+            self.env.settings().server.maxmemory_policy
         };
-        let victims = self.stores.choose_victims(id, policy, self.env.now());
+        let victims = self.stores.sample_victims(id, policy, self.env.now());
         let bytes = self.wanted_bytes(self.stores.own_bytes());
         let is_due = bytes > 0
             && !self.env.is_mutant(Mutation::NeverEvicts)

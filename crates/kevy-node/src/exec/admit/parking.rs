@@ -5,14 +5,14 @@
 //! those that ask for the primary during a hand-over.
 
 use crate::base::Slot;
-use crate::clients::{Asker, Session, State};
-use crate::exec::control::message::{Lock, Message};
+use crate::clients::{Session, State};
+use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::Found;
 use crate::scopes::ScopeMessage;
 use crate::shard::Shard;
-use crate::store::{Access, Claim};
+use crate::store::Access;
 use kevy_proto::ids::{ShardId, TransactionId};
-use kevy_proto::resp::{Args, RequestBuffer};
+use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -54,17 +54,7 @@ impl Shard {
         transaction: TransactionId,
         access: Access,
     ) {
-        let lock = Lock {
-            transaction,
-            claim: Claim::Whole(access),
-            wait: true,
-            grows: false,
-            writes: false,
-            watcher: None,
-            asker: Asker::default(),
-            take: RequestBuffer::new(),
-        };
-        self.send(shard, Message::Lock(Box::new(lock)));
+        self.send(shard, Message::Claim(transaction, access));
     }
 
     /// A shard holds a claim for this one. False if it is not for parked sessions.

@@ -98,7 +98,7 @@ impl Shard {
         {
             return Ok(());
         }
-        let (peer, permission) = (&session.peer, self.env.startup().debug_command);
+        let (peer, permission) = (&session.peer, self.env.settings().server.debug_command);
         let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
         let is_local = peer.door == Door::Unix || peer.address.parse().is_ok_and(is_loopback);
         if permission == Permission::Yes || permission == Permission::Local && is_local {

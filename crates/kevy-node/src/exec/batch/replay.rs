@@ -461,11 +461,7 @@ impl Shard {
                     };
                     let mut keyspace =
                         Keyspace::with_partition(self.env.rng().next_u64(), partition);
-                    crate::store::track_access(
-                        &mut keyspace,
-                        self.env.settings(),
-                        self.env.eviction(),
-                    );
+                    crate::store::track_access(&mut keyspace, self.env.settings());
                     keyspace
                 }
             };

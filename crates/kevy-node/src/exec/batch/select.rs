@@ -81,9 +81,9 @@ impl Shard {
     /// How many requests at the front of a new window are better run in a batch.
     #[inline]
     fn worth_batching(&mut self, session: &Session, window: &mut Window, input: &[u8]) -> usize {
-        // Simulated pipelines are too short to reach a compute-only shard otherwise.
         let is_forced = self.env.forces_batch()
-            || (self.env.is_simulated() && self.begins_with_compute_only(window));
+            || (self.env.tuning().always_batches_for_compute_only
+                && self.begins_with_compute_only(window));
         let filling = self.exec.batches.filling_requests;
         let shortest = match filling {
             // The length of a pipeline is not known beyond its first window.

@@ -18,9 +18,6 @@ use std::sync::atomic::AtomicUsize;
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
 pub(super) const OWNER_COST: usize = 48;
-/// The minimum cost of a part that is sent to an owner that accepts no connections, and so has
-/// nothing else to do.
-const COMPUTE_ONLY_COST: usize = 8;
 /// How much memory a byte of requests is taken to need.
 const GROWTH_PER_BYTE: u64 = 16;
 /// Scripts that could exhaust the memory run in batches only while this part of `maxmemory` is free.
@@ -168,12 +165,12 @@ impl Shard {
         let (own, mut has_woken) = (self.env.id(), false);
         for &(store, cost, is_slow) in costs.iter().filter(|(store, ..)| *store != own) {
             let accepts = store.0 < self.env.settings().accepting_shards();
-            let is_small =
-                cost < if accepts {
+            let is_small = cost
+                < if accepts {
                     OWNER_COST
                 } else {
-                    COMPUTE_ONLY_COST
-                } && (accepts || !self.env.is_simulated());
+                    self.env.tuning().compute_only_cost
+                };
             // This shard runs the part itself if waking the owner would gain nothing: the shards
             // share cores, the owner is inactive, or the part is small and alone in its queue.
             let helps = self.exec.batches.shares_cores

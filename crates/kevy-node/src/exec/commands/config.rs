@@ -3,13 +3,12 @@
 use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
 use crate::base::Env;
 use crate::clients::{Session, State};
-use crate::exec::control::message::Message;
 use crate::exec::control::query::{Answer, Finish, Query};
-use crate::exec::control::{ControlRequest, KeepRequest};
+use crate::exec::control::{ControlMessage, ControlRequest, KeepRequest};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_config::internal::Settings;
 use kevy_config::live::failed;
-use kevy_config::{Configuration, Settings};
 use kevy_proto::command::Kind;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
@@ -73,8 +72,8 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
 
 fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut BytesMut) -> Answered {
     let patterns: Vec<&[u8]> = args.skip(2).iter().collect();
-    let mut all = Configuration::new(shard.env.settings().clone(), shard.env.startup().clone());
-    all.startup.replica_priority = Some(all.startup.replica_priority(shard.may_follow_redis()));
+    let mut all = shard.env.settings().clone();
+    all.replication.replica_priority = Some(all.replication.priority(shard.may_follow_redis()));
     let found = all.config_get(&patterns, kevy_engine::glob::matches);
     let mut reply = Encoder::new(reply, session.client.version);
     reply.map(found.len());
@@ -88,24 +87,27 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     // Held to the end, so that another shard's change is not overwritten.
-    let mut startup = shard.env.startup();
-    let mut all = Configuration::new(shard.env.settings().clone(), startup.clone());
-    let finish = if all.config_set(&arguments)?.contains(&"appendonly") {
-        switch_log(shard, all.settings.persistence.aof)?
+    let mut shared = shard.env.shared_settings().lock();
+    let (mut wanted, own) = (shared.clone(), shard.env.settings());
+    // A shard changes these two in its own copy only.
+    wanted.persistence.aof = own.persistence.aof;
+    (wanted.replication.upstream).clone_from(&own.replication.upstream);
+    let finish = if wanted.config_set(&arguments)?.contains(&"appendonly") {
+        switch_log(shard, wanted.persistence.aof)?
     } else {
         Finish::ok()
     };
-    make_room_for_clients(shard, &all.settings)?;
-    *startup = all.startup;
+    make_room_for_clients(shard, &wanted)?;
+    *shared = wanted;
     Ok(Outcome::Ask(
-        Query::Configure(Box::new(all.settings)),
+        Query::Configure(Box::new((&*shared).into())),
         finish,
     ))
 }
 
 /// Lets shard 0 switch the log once the other settings are in force. If that fails, they are taken back.
 fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
-    let before = Box::new(shard.env.settings().clone());
+    let before = shard.env.settings().clone();
     let hindrance = if shard.durability.saving().directory.get().is_none() {
         Some("this server's host has no data directory to switch it in")
     } else {
@@ -124,7 +126,8 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
             return reply.ok();
         };
         let id = shard.env.new_transaction_id();
-        shard.broadcast(|| Message::Ask(id, Query::Configure(before.clone())));
+        *shard.env.shared_settings().lock() = before;
+        shard.broadcast_control(ControlMessage::Configure(id));
         reply.error(&error);
     });
     let request = ControlRequest::Keep(KeepRequest::Log(is_on));
@@ -135,11 +138,10 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
 
 fn make_room_for_clients(shard: &Shard, settings: &Settings) -> Result<(), ErrorReply> {
     let wanted = settings.server.maxclients;
-    let fit = shard
-        .env
-        .client_fitter()
-        .filter(|_| wanted > shard.env.settings().server.maxclients);
-    match fit.map(|fit| fit(settings)) {
+    if wanted <= shard.env.settings().server.maxclients {
+        return Ok(());
+    }
+    match shard.env.fit_clients(settings) {
         Some(fitting) if fitting < wanted => Err(failed(
             "maxclients",
             &format!(
@@ -176,7 +178,7 @@ fn rewrite_file(shard: &Shard) -> Result<(), ErrorReply> {
             "ERR The server is running without a config file",
         ));
     };
-    let all = Configuration::new(shard.settings_with_role(), shard.env.startup().clone());
+    let all = shard.settings_with_role();
     rewrite(&process.config_file, &|text| all.rewritten(text)).map_err(|error| {
         tracing::error!("CONFIG REWRITE failed: {error}");
         ErrorReply::Other(format!("ERR Rewriting config file: {error}").into())
@@ -195,7 +197,8 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
 
 impl Shard {
     /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
-    pub(crate) fn configure(&mut self, mut settings: Settings) {
+    pub(crate) fn configure(&mut self) {
+        let mut settings = self.env.shared_settings().lock().clone();
         // `appendonly` changes only when the log actually begins or ends.
         settings.persistence.aof = self.env.settings().persistence.aof;
         let log_level = settings.server.loglevel;
@@ -211,8 +214,7 @@ impl Shard {
             )
         };
         let before = limits(&self.env);
-        *self.env.settings_mut() = settings;
-        self.env.read_startup();
+        self.env.set_settings(settings);
         if limits(&self.env) != before {
             self.clients.bound_requests(&self.env);
             self.clients.count_all_memory(&self.env);

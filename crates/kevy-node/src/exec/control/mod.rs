@@ -1,6 +1,6 @@
 //! Messages between shards about shutdowns, failovers, links and barriers. They are opaque, so new ones do not change a public enum.
 
-pub mod message;
+pub(super) mod message;
 pub mod observation;
 pub(super) mod outbox;
 pub mod query;
@@ -23,6 +23,8 @@ pub struct Control(pub(crate) ControlMessage);
 pub(crate) enum ControlMessage {
     /// Answered with `Told`.
     Ask(TransactionId, ControlRequest),
+    /// Put the shared settings into force; `Told` answers.
+    Configure(TransactionId),
     /// To shard 0, which answers with `Told`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and report.

@@ -149,6 +149,10 @@ impl Shard {
             Question::Query(query) if query.is_for_stream() => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
             }
+            // The query has only the released settings, so the shards copy the shared ones.
+            Question::Query(Query::Configure(_)) => {
+                self.broadcast_control(ControlMessage::Configure(id));
+            }
             Question::Query(query) => {
                 self.broadcast(|| Message::Ask(id, query.clone()));
             }
@@ -269,8 +273,8 @@ impl Shard {
             );
             return None;
         }
-        if let Query::Configure(settings) = &query {
-            self.configure((**settings).clone());
+        if let Query::Configure(_) = query {
+            self.configure();
             (0..self.shards()).for_each(|index| {
                 self.clients
                     .configure_store(&self.env, &mut self.stores, ShardId(index));

@@ -2,7 +2,8 @@
 
 pub use crate::compat::keep_shard_count;
 use crate::shard::Shard;
-use kevy_config::{ReplicationRole, Settings, Startup};
+use kevy_config::ReplicationRole;
+use kevy_config::internal::Settings;
 use kevy_scope::Exit;
 use std::{fmt, io};
 
@@ -11,7 +12,8 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
-    pub(crate) startup: Startup,
+    /// The same settings in the released types, once a program has asked for them.
+    pub(crate) released: std::sync::OnceLock<Box<kevy_config::Configuration>>,
     /// Set if the member goes back from scopes to elections.
     pub(crate) exit: Option<Exit>,
 }
@@ -23,13 +25,9 @@ impl Restart {
     }
 
     /// What to start with: the settings that were in force.
-    pub fn settings(&self) -> &Settings {
+    #[doc(hidden)]
+    pub fn next_settings(&self) -> &Settings {
         &self.settings
-    }
-
-    /// The other settings that were in force.
-    pub fn startup(&self) -> &Startup {
-        &self.startup
     }
 }
 

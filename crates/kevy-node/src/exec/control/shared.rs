@@ -14,7 +14,7 @@ use crate::replication::SharedStreams;
 use crate::scripting::SharedScripts;
 use crate::store::SharedStores;
 use crossbeam_utils::CachePadded;
-use kevy_config::Startup;
+use kevy_config::internal::Settings;
 use kevy_proto::ids::ShardId;
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -35,7 +35,7 @@ pub struct Shared {
     /// Set on a member of `[cluster] peers`.
     pub(crate) group: Option<Group>,
     pub(crate) group_id: Arc<SharedGroup>,
-    pub(crate) startup: Arc<Mutex<Startup>>,
+    pub(crate) settings: Arc<Mutex<Settings>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
     /// A shard has finished. What it still had to say to a busy one, such as that all stop, is lost.
@@ -60,7 +60,7 @@ impl Shared {
                 .membership()
                 .map(|table| Group::new(&config.settings, table.clone(), shards)),
             group_id: env.shared_group(),
-            startup: Arc::default(),
+            settings: Arc::clone(env.shared_settings()),
             restart: OnceLock::new(),
             has_lost_shard: AtomicBool::new(false),
             summaries: (0..shards).map(|_| CachePadded::default()).collect(),

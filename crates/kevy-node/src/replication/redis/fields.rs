@@ -31,7 +31,7 @@ impl Replication {
         let Some(address) = self.redis_upstream().map(ToString::to_string) else {
             return;
         };
-        let credentials = env.startup().credentials.clone();
+        let credentials = env.settings().replication.credentials.clone();
         let login = super::login(env, &credentials);
         let mut requests = BytesMut::from(&login.auth_request().unwrap_or_default()[..]);
         let (mut count, mut selected) = (usize::from(!requests.is_empty()), 0);

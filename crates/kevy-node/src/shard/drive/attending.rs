@@ -4,7 +4,8 @@ use super::{MESSAGES_PER_TURN, Pending, READ_BUFFER_BYTES, send_messages, send_r
 use crate::base::Slot;
 use crate::shard::Shard;
 use crate::shard::connections::Owner;
-use crate::shard::host::{Event, Host, Received};
+use crate::shard::host::{Event, Received};
+use crate::shard::mesh::Host;
 use std::cell::RefCell;
 use std::rc::Rc;
 

@@ -103,7 +103,7 @@ fn a_single_request_wakes_no_other_shard() {
     for line in [format!("SET {far} 1"), format!("MSET {near} 1 {far} 1")] {
         process.send(client, &encode(&[line]));
         assert_eq!(process.output_of(client), "+OK\r\n");
-        assert!(process.shards[0].poll_message(ShardId(1)).is_none());
+        assert!(process.shards[0].next_message(ShardId(1)).is_none());
     }
 }
 
@@ -441,13 +441,13 @@ fn publishers_wait_until_the_subscribers_shard_has_ended_its_turn() {
     for _ in 0..11 {
         assert!(process.shards[0].wants_bytes(publisher.1));
         process.send(publisher, &request);
-        process.shards[1].handle_message(ShardId(0), Message::Wake);
+        process.shards[1].deliver(ShardId(0), Message::Wake);
     }
     assert!(!process.shards[0].wants_bytes(publisher.1));
     assert_eq!(process.shards[1].deadline(), Now::default().monotonic);
     process.shards[1].handle_time(Now::default());
     assert!(matches!(
-        process.shards[1].poll_message(ShardId(0)),
+        process.shards[1].next_message(ShardId(0)),
         Some(Message::Wake)
     ));
     assert_eq!(process.shards[0].poll_readable(), Some(publisher.1));

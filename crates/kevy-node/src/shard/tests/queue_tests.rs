@@ -20,6 +20,7 @@ fn contended(shards: u16, seed: u64) -> Process {
     let mut process = Process::new(shards, seed);
     for shard in &mut process.shards {
         let mut rng = Rng::from_seed(seed);
+        shard.env.set_tuning(crate::base::Tuning::SMALL);
         shard
             .env
             .inject(Injection::new(None, move |_| rng.below(4) == 0));
@@ -34,9 +35,8 @@ fn nothing_is_lost_and_nothing_is_delivered_twice() {
     for seed in 0..400 {
         let shards = 1 + (seed % 4) as u16;
         let mut process = contended(shards, 1000 + seed);
-        let keys: Vec<String> = (0..4)
-            .map(|n| key_on(&format!("q{n}-"), n % shards, shards))
-            .collect();
+        let key = |n: u16| key_on(&format!("q{n}-"), n % shards, shards);
+        let keys: Vec<String> = (0..4).map(key).collect();
         let connect =
             |process: &mut Process, n: u32| process.connect(n as u16 % shards, n, Door::Main);
         let producers: Vec<Client> = (0..2).map(|n| connect(&mut process, n)).collect();

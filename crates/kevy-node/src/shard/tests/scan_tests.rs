@@ -1,7 +1,7 @@
 //! `SCAN` over several shards: one call meets a small keyspace, as in redis-server, and goes no further than it is told.
 
 use super::*;
-use crate::message::{Access, Claim, Lock};
+use crate::message::{Access, Claim, Lock, Message};
 use crate::tracking::Asker;
 use kevy_proto::ids::TransactionId;
 use kevy_proto::resp::RequestBuffer;

@@ -127,8 +127,9 @@ fn of_replica(
     }
     let priority = shard
         .env
-        .startup()
-        .replica_priority(shard.may_follow_redis());
+        .settings()
+        .replication
+        .priority(shard.may_follow_redis());
     fields.extend([
         ("slave_priority", priority.to_string()),
         ("slave_read_only", "1".into()),

@@ -72,10 +72,7 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
     let backlog = total.sum(|s| s.replication.backlog.1 as u64);
     let lazy_free = shard.stores.lazy_free();
     let other_fields = [
-        (
-            "maxmemory_policy",
-            shard.env.eviction().policy_name(policy).to_owned(),
-        ),
+        ("maxmemory_policy", policy.name().to_owned()),
         // The allocator's pages are not told apart from the rest, so all that is resident and unused counts as its fragmentation.
         ("allocator_frag_ratio", ratio(resident, used)),
         ("allocator_frag_bytes", plain(resident.saturating_sub(used))),

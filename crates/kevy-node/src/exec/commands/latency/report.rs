@@ -1,7 +1,7 @@
 //! `LATENCY DOCTOR`: what the events say, in words.
 
 use crate::metrics::{Latencies, Sample, Series};
-use kevy_config::Monitoring;
+use kevy_config::internal::Monitoring;
 use std::fmt::Write;
 
 const DISABLED: &str = "No delays are recorded, because latency-monitor-threshold is 0. Set it to a number of milliseconds.\n";

@@ -1,5 +1,11 @@
-//! Public types of release 0.1.0 that the node no longer uses. They are kept, under their old paths, so that programs which
-//! name them still compile.
+//! Released items that the node itself no longer uses. They keep their paths, so that programs which name them still work.
+
+mod mesh;
+pub mod message;
+mod settings;
+
+pub use mesh::{Host, Mesh};
+pub use settings::{FitClients, ShardConfig, resume_scopes, set_damage_aside};
 
 use crate::base::{Door, Slot};
 use crate::clients::Asker;

@@ -1,0 +1,31 @@
+//! `[metrics]`: the HTTP endpoint.
+
+use super::{Directive, Live, ROW};
+use crate::internal::Settings;
+use crate::kind::{Invalid, Kind};
+use crate::metrics;
+
+/// The rows.
+pub(super) static ROWS: &[Directive<Settings>] = &[Directive {
+    section: "metrics",
+    key: "listen",
+    name: metrics::NAME,
+    kind: Kind::Notation {
+        parse: |settings, text| {
+            let address = (!text.is_empty()).then(|| text.parse()).transpose();
+            settings.metrics.listen = address.map_err(|_| Invalid::Because("not an address"))?;
+            Ok(())
+        },
+        show: |settings| {
+            settings
+                .metrics
+                .listen
+                .map(|address| address.to_string())
+                .unwrap_or_default()
+        },
+        expects: "an IP address and a port, such as 127.0.0.1:9121 or [::]:9121",
+    },
+    live: Live::Immutable,
+    about: "Where Prometheus metrics and probes are served over HTTP. Empty: nowhere.",
+    ..ROW
+}];

@@ -1,0 +1,49 @@
+//! The value of an `Object`, of any type.
+
+use super::entry::{Value, ValueRef};
+use crate::mover::Mover;
+use crate::value::Collection;
+
+/// A value as the keyspace holds it. A new type of value gets a variant here and in [`ValueRef`].
+#[derive(Clone, Debug)]
+pub(super) enum StoredValue {
+    /// One of Redis's six core types. [`Value`] cannot gain a variant, because programs match it exhaustively. It is
+    /// embedded and not converted, because released methods lend it by reference.
+    Core(Value),
+}
+
+impl StoredValue {
+    #[inline]
+    pub(super) fn contents(&self) -> ValueRef<'_> {
+        match self {
+            Self::Core(value) => value.into(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn collection<T: Collection>(&self) -> Option<&T> {
+        match self {
+            Self::Core(value) => T::view(value),
+        }
+    }
+
+    #[inline]
+    pub(super) fn collection_mut<T: Collection>(&mut self) -> Option<&mut T> {
+        match self {
+            Self::Core(value) => T::view_mut(value),
+        }
+    }
+
+    #[inline]
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Core(value) => value.heap_bytes(),
+        }
+    }
+
+    pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
+        match self {
+            Self::Core(value) => value.relocate(mover),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The part of a host that carries messages between shards.
+
+use crate::base::Injection;
+use crate::exec::Message;
+use crate::shard::host::{Clock, Storage, Transport};
+use kevy_proto::ids::ShardId;
+
+/// Everything one shard's driver needs.
+pub trait Host: Transport + Mesh + Clock + Storage {}
+
+impl<H: Transport + Mesh + Clock + Storage> Host for H {}
+
+/// Messages between the shards of one process: bounded queues, first in first out per ordered pair of shards, never lost.
+pub trait Mesh {
+    /// Queues `message` for `to` and wakes that shard if it sleeps.
+    ///
+    /// # Errors
+    /// Gives the message back if the queue is full; the caller keeps it and stops reading from its clients meanwhile.
+    fn send_message(&mut self, to: ShardId, message: Message) -> Result<(), Message>;
+
+    /// The next message for this shard, if there is one.
+    fn receive_message(&mut self) -> Option<(ShardId, Message)>;
+
+    /// Whether there are fewer cores than shards. Asked once.
+    fn shares_cores(&self) -> bool {
+        false
+    }
+
+    /// Removes those of `shards` that have certainly read all that has arrived for them so far, without waking them.
+    fn retain_busy(&self, _shards: &mut Vec<ShardId>) {}
+
+    /// What a simulation injects into the shard. Asked once.
+    fn injection(&mut self) -> Injection {
+        Injection::default()
+    }
+}

@@ -1,0 +1,158 @@
+//! Live code does not name what lies in a `compat` module, neither directly nor by the released path that re-exports it.
+
+use super::SourceFile;
+use super::node::module_of;
+use super::source::{code_only, paths, without_tests};
+use std::collections::BTreeSet;
+
+/// A live file, and the names from `compat` that it may use.
+pub type Exception = (&'static str, &'static [&'static str]);
+
+/// Live files that must name an item of `compat`. This list only shrinks.
+pub const USES_OF_COMPAT: &[Exception] = &[
+    // The default of a released type parameter.
+    ("crates/kevy-config/src/directive.rs", &["Settings"]),
+    ("crates/kevy-config/src/kind.rs", &["Settings"]),
+    // The result of a method of the released trait `Transport`.
+    ("crates/kevy-node/src/base/mod.rs", &["FitClients"]),
+    ("kevy/src/glommio_host/mod.rs", &["FitClients"]),
+    // Released methods lend it by reference.
+    (
+        "crates/kevy-node/src/exec/control/restart.rs",
+        &["Configuration"],
+    ),
+    // The contents of variants that a released enum cannot lose.
+    (
+        "crates/kevy-node/src/exec/control/query.rs",
+        &["Settings", "Written"],
+    ),
+    (
+        "crates/kevy-node/src/replication/messages.rs",
+        &["Commit", "Contained"],
+    ),
+    (
+        "crates/kevy-node/src/scopes/messages.rs",
+        &["Commit", "SyncFor"],
+    ),
+    // The simulator's host was released as an implementation of this trait.
+    ("kevy-sim/src/turmoil_host/mesh.rs", &["Message"]),
+    (
+        "kevy-sim/src/turmoil_host/shard_host.rs",
+        &["Mesh", "Message"],
+    ),
+];
+
+/// The re-exports of items in `compat`: the crate, the module that re-exports, and the item.
+#[derive(Debug)]
+pub struct Retired(BTreeSet<[String; 3]>);
+
+impl Retired {
+    /// Collects the re-exports in `files`.
+    pub fn in_files(files: &[SourceFile]) -> Self {
+        let mut retired = BTreeSet::new();
+        for file in files.iter().filter(|file| file.text.contains("compat::")) {
+            let Some(module) = live_module(&file.path) else {
+                continue;
+            };
+            let code = code_only(without_tests(&file.text));
+            let lines: Vec<&str> = code.lines().collect();
+            for (line, path) in paths(&code) {
+                let path = absolute(&path, &module);
+                if path.iter().any(|name| name == "compat") && is_reexport(&lines[..line]) {
+                    let parent = inline_module(&lines[..line]).unwrap_or(&module[module.len() - 1]);
+                    retired.insert([&module[0], parent, &path[path.len() - 1]].map(String::from));
+                }
+            }
+        }
+        Self(retired)
+    }
+
+    /// Where a live file names a retired item, other than to re-export it, and which of its exceptions it no longer needs.
+    pub fn uses(&self, file: &SourceFile, exceptions: &[Exception]) -> Vec<String> {
+        let Some(module) = live_module(&file.path) else {
+            return Vec::new();
+        };
+        let exception = exceptions.iter().find(|(path, _)| *path == file.path);
+        let allowed = exception.map_or(&[][..], |(_, names)| names);
+        let code = code_only(without_tests(&file.text));
+        let lines: Vec<&str> = code.lines().collect();
+        let (mut broken, mut unused) = (Vec::new(), allowed.to_vec());
+        for (line, path) in paths(&code) {
+            if !self.contains(&absolute(&path, &module)) || is_reexport(&lines[..line]) {
+                continue;
+            }
+            match path.split("::").find(|name| allowed.contains(name)) {
+                Some(name) => unused.retain(|other| *other != name),
+                None => broken.push(format!("{}:{line}: {path} is in compat", file.path)),
+            }
+        }
+        broken.extend(
+            unused
+                .iter()
+                .map(|name| format!("{}: remove the exception for {name}", file.path)),
+        );
+        broken
+    }
+
+    fn contains(&self, path: &[String]) -> bool {
+        path.windows(2).any(|pair| {
+            pair[1] == "compat"
+                || self
+                    .0
+                    .contains(&[&path[0], &pair[0], &pair[1]].map(String::from))
+        })
+    }
+}
+
+/// The module path of a file, from its crate's name on; `None` for tests, `compat`, and what is no source of a `kevy` crate.
+fn live_module(file: &str) -> Option<Vec<String>> {
+    let (package, inside) = file.trim_start_matches("crates/").split_once("/src/")?;
+    let mut module = vec![package.replace('-', "_")];
+    if !matches!(inside.strip_suffix(".rs")?, "lib" | "main") {
+        module.extend(module_of(inside).into_iter().map(String::from));
+    }
+    let is_exempt = |name: &String| name == "compat" || name.ends_with("tests");
+    (package.starts_with("kevy") && !module.iter().any(is_exempt)).then_some(module)
+}
+
+/// The names of `path`, which stands in `module`, from its crate's name on.
+fn absolute(path: &str, module: &[String]) -> Vec<String> {
+    // kevy-node re-exports these two crates whole.
+    let path = path
+        .replace("kevy_node::settings::", "kevy_config::")
+        .replace("kevy_node::log::", "kevy_log::");
+    let mut names = if path.starts_with("kevy_") {
+        Vec::new()
+    } else {
+        module.to_vec()
+    };
+    for name in path.split("::") {
+        match name {
+            "crate" => names.truncate(1),
+            "super" => _ = names.pop(),
+            "self" => {}
+            _ => names.push(name.into()),
+        }
+    }
+    names
+}
+
+/// Whether the last of `lines` is part of a `pub use`.
+fn is_reexport(lines: &[&str]) -> bool {
+    let earlier = lines
+        .iter()
+        .rev()
+        .skip(1)
+        .take_while(|line| !line.contains(';'));
+    earlier
+        .chain(lines.last())
+        .any(|line| line.trim_start().starts_with("pub use "))
+}
+
+/// The name of the `pub mod name { .. }` around the last of `lines`, if there is one.
+fn inline_module<'a>(lines: &[&'a str]) -> Option<&'a str> {
+    let outer = lines
+        .iter()
+        .rfind(|line| !line.is_empty() && !line.starts_with(' '))?;
+    outer.strip_prefix("pub mod ")?.strip_suffix(" {")
+}
