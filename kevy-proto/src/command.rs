@@ -5,8 +5,11 @@
 //! The vocabulary (flags, ACL categories, key specifications) is Redis's: <https://redis.io/docs/latest/commands/command/>.
 
 mod kind;
+mod spec;
 
 pub use kind::Kind;
+#[doc(hidden)]
+pub use spec::{Spec, Tip};
 
 use crate::resp::Args;
 use alloc::vec::Vec;

@@ -59,3 +59,7 @@ pub type Run = fn(&mut Context<'_>, Args<'_>) -> Result<(), ErrorReply>;
 
 /// A command of the engine: row and function together.
 pub type Command = Row<Run>;
+
+/// A command of the engine as its file declares it.
+#[doc(hidden)]
+pub type CommandSpec = kevy_proto::command::Spec<Run>;

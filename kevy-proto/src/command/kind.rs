@@ -135,6 +135,15 @@ impl Kind {
 }
 
 impl Flags {
+    pub(super) const fn of(self, kind: Kind) -> Self {
+        assert!(self.0 >> KIND_SHIFT == 0, "a row has one kind");
+        assert!(
+            kind as u32 <= u32::MAX >> KIND_SHIFT,
+            "kinds fit their bits"
+        );
+        self.with(Self((kind as u32) << KIND_SHIFT))
+    }
+
     /// The kind of the row that has these flags.
     #[inline]
     pub const fn kind(self) -> Kind {
@@ -157,13 +166,9 @@ impl<H> Row<H> {
     /// # Panics
     /// If the row has one already.
     #[must_use]
-    pub const fn of(self, kind: Kind) -> Self {
-        assert!(self.flags.0 >> KIND_SHIFT == 0, "a row has one kind");
-        assert!(
-            kind as u32 <= u32::MAX >> KIND_SHIFT,
-            "kinds fit their bits"
-        );
-        self.with(Flags((kind as u32) << KIND_SHIFT))
+    pub const fn of(mut self, kind: Kind) -> Self {
+        self.flags = self.flags.of(kind);
+        self
     }
 
     /// Adds flags.

@@ -6,7 +6,7 @@ use super::bitmap::bit_offset;
 use super::columns::in_group;
 use super::string::is_raw;
 use crate::keyspace::StringMut;
-use crate::{Command, Context, EventClasses, number};
+use crate::{CommandSpec, Context, EventClasses, number};
 use alloc::vec::Vec;
 use field::{Field, Overflow};
 use kevy_proto::command::{Flags, Kind};
@@ -17,26 +17,28 @@ const BAD_TYPE: ErrorReply = ErrorReply::text(
 );
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "bitfield",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(N) for N operations",
         summary: "Reads, writes and adds to integers that are packed into a string.",
+        syntax: "@key [GET=(encoding #offset) | [OVERFLOW=(WRAP | SAT | FAIL)] (SET=(encoding #offset #value) | INCRBY=(encoding #offset #increment))]+",
         run: bitfield,
         ..in_group("bitmap")
     }
     .of(Kind::Bitfield)
     .with(Flags::AMPLIFIES),
-    Command {
+    CommandSpec {
         name: "bitfield_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.0.0",
         complexity: "O(N) for N operations",
         summary: "Reads integers that are packed into a string.",
+        syntax: "@key [GET=(encoding #offset)]++",
         run: bitfield_ro,
         ..in_group("bitmap")
     },

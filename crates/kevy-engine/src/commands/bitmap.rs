@@ -6,7 +6,7 @@ use super::columns::in_group;
 use super::string::{clamped_range, is_backwards, is_raw};
 use crate::keyspace::{Derivation, Reads};
 use crate::keyspace::{Encoding, Expiry};
-use crate::{Command, Context, EventClasses, number};
+use crate::{CommandSpec, Context, EventClasses, number};
 use alloc::vec::Vec;
 use bits::Operation;
 use kevy_proto::command::{Flags, Keys, Kind};
@@ -15,49 +15,53 @@ use kevy_proto::resp::{Args, ErrorReply};
 const BAD_OFFSET: ErrorReply = ErrorReply::text("ERR bit offset is not an integer or out of range");
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "setbit",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Writes one bit of a string.",
+        syntax: "@key #offset #value",
         run: setbit,
         ..in_group("bitmap")
     }
     .with(Flags::AMPLIFIES),
-    Command {
+    CommandSpec {
         name: "getbit",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Reads one bit of a string.",
+        syntax: "@key #offset",
         run: getbit,
         ..in_group("bitmap")
     },
-    Command {
+    CommandSpec {
         name: "bitcount",
         arity: -2,
         flags: Flags::READONLY,
         since: "2.6.0",
         complexity: "O(N)",
         summary: "Tells how many bits of a string are 1.",
+        syntax: "@key [#start #end [BYTE | BIT]]",
         run: bitcount,
         ..in_group("bitmap")
     },
-    Command {
+    CommandSpec {
         name: "bitpos",
         arity: -3,
         flags: Flags::READONLY,
         since: "2.8.7",
         complexity: "O(N)",
         summary: "Tells where a string first has a 0 bit or a 1 bit.",
+        syntax: "@key #bit [#start [#end [BYTE | BIT]]]",
         run: bitpos,
         ..in_group("bitmap")
     },
-    Command {
+    CommandSpec {
         name: "bitop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -69,6 +73,7 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "2.6.0",
         complexity: "O(N)",
         summary: "Combines strings bit by bit, and stores the result.",
+        syntax: "(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) @destkey @key+",
         run: bitop,
         ..in_group("bitmap")
     }

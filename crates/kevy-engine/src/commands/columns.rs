@@ -1,7 +1,7 @@
 //! Columns that many rows have in common.
 
-use crate::Command;
-use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Row};
+use crate::CommandSpec;
+use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Spec};
 use kevy_proto::resp::ErrorReply;
 
 /// `subcommand key`.
@@ -29,8 +29,8 @@ pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
 /// The base of a row of `group`: one key at argument 1, run where that key is, no subcommands.
 ///
 /// The other columns are blank, and every row fills them in.
-pub(super) const fn in_group(group: &'static str) -> Command {
-    Row {
+pub(super) const fn in_group(group: &'static str) -> CommandSpec {
+    Spec {
         group,
         keys: ONE_KEY,
         placement: Placement::Together,
@@ -41,6 +41,8 @@ pub(super) const fn in_group(group: &'static str) -> Command {
         since: "",
         complexity: "",
         summary: "",
+        syntax: "",
+        tips: &[],
         run: |_, _| Err(ErrorReply::Syntax),
     }
 }

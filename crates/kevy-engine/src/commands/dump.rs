@@ -5,35 +5,40 @@ use super::is_option;
 use crate::keyspace::{Expiry, ExpiryMode};
 use crate::number::integer;
 use crate::rdb::{Decoded, payload};
-use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{Flags, Kind};
+use crate::{CommandSpec, Context, EventClasses};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "dump",
         arity: 2,
         flags: Flags::READONLY,
         since: "2.6.0",
         complexity: "O(N) for N bytes of value",
         summary: "Returns a serialized form of the value that a key holds.",
+        syntax: "@key",
+        tips: &[Tip::RandomOutput],
         run: dump,
         ..in_group("generic")
     },
-    RESTORE,
-    Command {
+    RESTORE.syntax(
+        "@key #ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME=#seconds] [FREQ=#frequency]",
+    ),
+    CommandSpec {
         name: "restore-asking",
         flags: RESTORE.flags.with(Flags::ASKING),
         group: "server",
         since: "3.0.0",
         summary: "Creates a key from the serialized form of a value while its slot moves.",
+        syntax: "@key #ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME=#seconds] [FREQ=#frequency]",
         ..RESTORE
     },
 ];
 
-const RESTORE: Command = Command {
+const RESTORE: CommandSpec = CommandSpec {
     name: "restore",
     arity: -4,
     flags: Flags::WRITE.with(Flags::DENYOOM),

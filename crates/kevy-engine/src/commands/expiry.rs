@@ -5,15 +5,15 @@
 use super::columns::in_group;
 use crate::keyspace::{ExpiryMode, HIDDEN_AT, KeyAccess};
 use crate::number::integer;
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::string::String;
 use core::cmp::Ordering;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
+pub(super) const COMMANDS: &[CommandSpec] = &[
     write_row(
         "expire",
         -3,
@@ -21,7 +21,8 @@ pub(super) const COMMANDS: &[Command] = &[
         "Lets a key live for a number of seconds.",
         |cx, args| expire(cx, args, Given::SECONDS_FROM_NOW),
     )
-    .of(Kind::Update),
+    .of(Kind::Update)
+    .syntax("@key #seconds [NX | XX | GT | LT]"),
     write_row(
         "pexpire",
         -3,
@@ -29,7 +30,8 @@ pub(super) const COMMANDS: &[Command] = &[
         "Lets a key live for a number of milliseconds.",
         |cx, args| expire(cx, args, Given::MILLIS_FROM_NOW),
     )
-    .of(Kind::Update),
+    .of(Kind::Update)
+    .syntax("@key #milliseconds [NX | XX | GT | LT]"),
     write_row(
         "expireat",
         -3,
@@ -37,7 +39,8 @@ pub(super) const COMMANDS: &[Command] = &[
         "Sets when a key goes, as a Unix time in seconds.",
         |cx, args| expire(cx, args, Given::UNIX_SECONDS),
     )
-    .of(Kind::Update),
+    .of(Kind::Update)
+    .syntax("@key ^unix-time-seconds [NX | XX | GT | LT]"),
     write_row(
         "pexpireat",
         -3,
@@ -45,7 +48,8 @@ pub(super) const COMMANDS: &[Command] = &[
         "Sets when a key goes, as a Unix time in milliseconds.",
         |cx, args| expire(cx, args, Given::UNIX_MILLIS),
     )
-    .of(Kind::Update),
+    .of(Kind::Update)
+    .syntax("@key ^unix-time-milliseconds [NX | XX | GT | LT]"),
     write_row(
         "persist",
         2,
@@ -53,31 +57,38 @@ pub(super) const COMMANDS: &[Command] = &[
         "Lets a key live indefinitely.",
         persist,
     )
-    .of(Kind::Update),
+    .of(Kind::Update)
+    .syntax("@key"),
     read_row(
         "ttl",
         "1.0.0",
         "Tells how many seconds a key has left.",
         |cx, args| ttl(cx, args, Given::SECONDS_FROM_NOW),
-    ),
+    )
+    .syntax("@key")
+    .tips(&[Tip::RandomOutput]),
     read_row(
         "pttl",
         "2.6.0",
         "Tells how many milliseconds a key has left.",
         |cx, args| ttl(cx, args, Given::MILLIS_FROM_NOW),
-    ),
+    )
+    .syntax("@key")
+    .tips(&[Tip::RandomOutput]),
     read_row(
         "expiretime",
         "7.0.0",
         "Returns when a key goes, as a Unix time in seconds.",
         |cx, args| ttl(cx, args, Given::UNIX_SECONDS),
-    ),
+    )
+    .syntax("@key"),
     read_row(
         "pexpiretime",
         "7.0.0",
         "Returns when a key goes, as a Unix time in milliseconds.",
         |cx, args| ttl(cx, args, Given::UNIX_MILLIS),
-    ),
+    )
+    .syntax("@key"),
 ];
 
 const fn write_row(
@@ -86,8 +97,8 @@ const fn write_row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> Command {
-    Command {
+) -> CommandSpec {
+    CommandSpec {
         name,
         arity,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -104,8 +115,8 @@ const fn read_row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> Command {
-    Command {
+) -> CommandSpec {
+    CommandSpec {
         flags: Flags::READONLY.with(Flags::FAST),
         ..write_row(name, 2, since, summary, run)
     }

@@ -4,16 +4,16 @@ use super::columns::in_group;
 use super::is_option;
 use crate::keyspace::{Derivation, Detached, Reads, RenameByName};
 use crate::number::database_below;
-use crate::{Command, Context, EventClasses};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, TWO_KEYS};
+use crate::{CommandSpec, Context, EventClasses};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, TWO_KEYS, Tip};
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::{Args, ErrorReply};
 
 const SAME_OBJECT: ErrorReply = ErrorReply::text("ERR source and destination objects are the same");
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "del",
         arity: -2,
         flags: Flags::WRITE,
@@ -22,11 +22,13 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for N keys, plus the elements that they hold",
         summary: "Removes keys.",
+        syntax: "@key+",
+        tips: &[Tip::MultiShard, Tip::Sum],
         run: del,
         ..in_group("generic")
     }
     .of(Kind::Delete),
-    Command {
+    CommandSpec {
         name: "unlink",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -35,11 +37,13 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "4.0.0",
         complexity: "O(N) for N keys; large values are freed in the background",
         summary: "Deletes one or more keys; here the same as DEL.",
+        syntax: "@key+",
+        tips: &[Tip::MultiShard, Tip::Sum],
         run: del,
         ..in_group("generic")
     }
     .of(Kind::Delete),
-    Command {
+    CommandSpec {
         name: "exists",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -48,11 +52,13 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for N keys",
         summary: "Counts how many of the given keys exist, each as often as it is given.",
+        syntax: "@key+",
+        tips: &[Tip::MultiShard, Tip::Sum],
         run: exists,
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "touch",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -61,22 +67,25 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "3.2.1",
         complexity: "O(N) for N keys",
         summary: "Notes an access of the given keys and counts those that exist.",
+        syntax: "@key+",
+        tips: &[Tip::MultiShard, Tip::Sum],
         run: touch,
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "type",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Returns the type of the value that a key holds.",
+        syntax: "@key",
         run: type_of,
         ..in_group("generic")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "rename",
         arity: 3,
         flags: Flags::WRITE,
@@ -84,11 +93,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Renames a key, in the place of what the new name held.",
+        syntax: "@key @newkey",
         run: rename,
         ..in_group("generic")
     }
     .of(Kind::Rename),
-    Command {
+    CommandSpec {
         name: "renamenx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -96,11 +106,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Gives a key another name unless that is taken.",
+        syntax: "@key @newkey",
         run: renamenx,
         ..in_group("generic")
     }
     .of(Kind::RenameIfAbsent),
-    Command {
+    CommandSpec {
         name: "copy",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -108,17 +119,19 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(N) for N bytes of value",
         summary: "Duplicates a value under another key.",
+        syntax: "@source @destination [DB=#destination-db] [REPLACE]",
         run: copy,
         ..in_group("generic")
     }
     .of(Kind::Copy),
-    Command {
+    CommandSpec {
         name: "move",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Puts a key into a different database.",
+        syntax: "@key #db",
         run: move_to_database,
         ..in_group("generic")
     }

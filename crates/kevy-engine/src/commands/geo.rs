@@ -11,7 +11,7 @@ use super::columns::in_group;
 use super::sorted_set::add;
 use crate::commands::is_option;
 use crate::value::SortedSet;
-use crate::{Command, Context, double};
+use crate::{CommandSpec, Context, double};
 use alloc::format;
 use alloc::vec::Vec;
 use cell::Cell;
@@ -20,45 +20,49 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use sphere::{Point, Shape};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "geoadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "3.2.0",
         complexity: "O(M log N) for M of N members",
         summary: "Stores named places by their coordinates.",
+        syntax: "@key [NX | XX] [CH] (%longitude %latitude member)+",
         run: geoadd,
         ..in_group("geo")
     }
     .of(Kind::Update),
-    Command {
+    CommandSpec {
         name: "geodist",
         arity: -4,
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(log(N))",
         summary: "Tells how far apart two places are.",
+        syntax: "@key member1 member2 [M | KM | FT | MI]",
         run: geodist,
         ..in_group("geo")
     },
-    Command {
+    CommandSpec {
         name: "geohash",
         arity: -2,
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(N) for N members named",
         summary: "Encodes places as geohashes.",
+        syntax: "@key [member]+",
         run: geohash,
         ..in_group("geo")
     },
-    Command {
+    CommandSpec {
         name: "geopos",
         arity: -2,
         flags: Flags::READONLY,
         since: "3.2.0",
         complexity: "O(N) for N members named",
         summary: "Reads the coordinates of places.",
+        syntax: "@key [member]+",
         run: geopos,
         ..in_group("geo")
     },

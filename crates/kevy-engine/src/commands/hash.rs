@@ -11,9 +11,9 @@ mod read;
 
 use super::columns::in_group;
 use crate::value::{Collection, EncodingLimits, Hash};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::ErrorReply;
 
 /// The most expired fields that a change of a hash removes first: enough to keep up with what expires, few enough that
@@ -35,23 +35,23 @@ const OF_HASH: &str = "O(N) for a hash of N fields";
 
 /// The commands of this family but those about field expiry.
 #[rustfmt::skip]
-pub(super) const COMMANDS: &[Command] = &[
-    row("hset", -4, GROW, "2.0.0", PER_PAIR, "Sets fields of a hash and counts the new ones.", change::hset).of(Kind::Update),
-    row("hmset", -4, GROW, "2.0.0", "O(N) for N fields named", "Sets fields of a hash.", change::hmset).of(Kind::Update),
-    row("hsetnx", 4, GROW, "2.0.0", "O(1)", "Sets a field of a hash, only if it does not exist.", change::hsetnx).of(Kind::Insert),
-    row("hdel", -3, WRITE, "2.0.0", "O(N) for N fields named", "Removes fields of a hash; without fields the hash goes.", change::hdel).of(Kind::Trim),
-    row("hincrby", 4, GROW, "2.0.0", "O(1)", "Adds an integer to a field of a hash.", change::hincrby),
-    row("hincrbyfloat", 4, GROW, "2.6.0", "O(1)", "Adds a float to a field of a hash.", change::hincrbyfloat),
-    row("hget", 3, READ, "2.0.0", "O(1)", "Reads one field of a hash.", read::hget),
-    row("hmget", -3, READ, "2.0.0", "O(N) for N fields named", "Returns the values of the given fields of a hash.", read::hmget),
-    row("hlen", 2, READ, "2.0.0", "O(1)", "Counts the fields of a hash.", read::hlen).of(Kind::Inspect),
-    row("hstrlen", 3, READ, "3.2.0", "O(1)", "Counts the bytes in one field of a hash.", read::hstrlen).of(Kind::Inspect),
-    row("hexists", 3, READ, "2.0.0", "O(1)", "Tells whether a hash has a field.", read::hexists).of(Kind::Inspect),
-    row("hkeys", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the names of all fields of a hash.", read::hkeys),
-    row("hvals", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the values of all fields of a hash.", read::hvals),
-    row("hgetall", 2, READ_ALL, "2.0.0", OF_HASH, "Returns all fields of a hash with their values.", read::hgetall),
-    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) for N results", "Returns random fields of a hash.", random::hrandfield),
-    row("hscan", -3, READ_ALL, "2.8.0", "O(1) per call, O(N) to scan all N", "Iterates over the fields of a hash, some at each call.", read::hscan),
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    row("hset", -4, GROW, "2.0.0", PER_PAIR, "Sets fields of a hash and counts the new ones.", change::hset).of(Kind::Update).syntax("@key (field value)+"),
+    row("hmset", -4, GROW, "2.0.0", "O(N) for N fields named", "Sets fields of a hash.", change::hmset).of(Kind::Update).syntax("@key (field value)+"),
+    row("hsetnx", 4, GROW, "2.0.0", "O(1)", "Sets a field of a hash, only if it does not exist.", change::hsetnx).of(Kind::Insert).syntax("@key field value"),
+    row("hdel", -3, WRITE, "2.0.0", "O(N) for N fields named", "Removes fields of a hash; without fields the hash goes.", change::hdel).of(Kind::Trim).syntax("@key field+"),
+    row("hincrby", 4, GROW, "2.0.0", "O(1)", "Adds an integer to a field of a hash.", change::hincrby).syntax("@key field #increment"),
+    row("hincrbyfloat", 4, GROW, "2.6.0", "O(1)", "Adds a float to a field of a hash.", change::hincrbyfloat).syntax("@key field %increment"),
+    row("hget", 3, READ, "2.0.0", "O(1)", "Reads one field of a hash.", read::hget).syntax("@key field"),
+    row("hmget", -3, READ, "2.0.0", "O(N) for N fields named", "Returns the values of the given fields of a hash.", read::hmget).syntax("@key field+"),
+    row("hlen", 2, READ, "2.0.0", "O(1)", "Counts the fields of a hash.", read::hlen).of(Kind::Inspect).syntax("@key"),
+    row("hstrlen", 3, READ, "3.2.0", "O(1)", "Counts the bytes in one field of a hash.", read::hstrlen).of(Kind::Inspect).syntax("@key field"),
+    row("hexists", 3, READ, "2.0.0", "O(1)", "Tells whether a hash has a field.", read::hexists).of(Kind::Inspect).syntax("@key field"),
+    row("hkeys", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the names of all fields of a hash.", read::hkeys).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hvals", 2, READ_ALL, "2.0.0", OF_HASH, "Returns the values of all fields of a hash.", read::hvals).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hgetall", 2, READ_ALL, "2.0.0", OF_HASH, "Returns all fields of a hash with their values.", read::hgetall).syntax("@key").tips(&[Tip::RandomOrder]),
+    row("hrandfield", -2, READ_ALL, "6.2.0", "O(N) for N results", "Returns random fields of a hash.", random::hrandfield).syntax("@key [#count [WITHVALUES]]").tips(&[Tip::RandomOutput]),
+    row("hscan", -3, READ_ALL, "2.8.0", "O(1) per call, O(N) to scan all N", "Iterates over the fields of a hash, some at each call.", read::hscan).syntax("@key #cursor [MATCH=~pattern] [COUNT=#count] [NOVALUES]").tips(&[Tip::RandomOutput]),
 ];
 
 const fn row(
@@ -62,8 +62,8 @@ const fn row(
     complexity: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> Command {
-    Command {
+) -> CommandSpec {
+    CommandSpec {
         name,
         arity,
         flags,

@@ -6,7 +6,7 @@ use super::string::is_raw;
 use crate::hyperloglog::{self, Corrupted, Encoding, Observation, REGISTERS};
 use crate::keyspace::{self, Expiry, ExpiryMode, KeyAccess};
 use crate::keyspace::{Derivation, Reads};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,19 +15,20 @@ use kevy_proto::command::{ALL_KEYS, Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "pfadd",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "2.8.9",
         complexity: "O(N) for N elements given",
         summary: "Adds elements to a HyperLogLog; says whether its count may have changed.",
+        syntax: "@key [element]+",
         run: pfadd,
         ..in_group("hyperloglog")
     }
     .of(Kind::Insert),
-    Command {
+    CommandSpec {
         name: "pfcount",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MAY_REPLICATE),
@@ -35,11 +36,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "2.8.9",
         complexity: "O(N) for N keys, of up to 16,384 registers each",
         summary: "Estimates how many different elements HyperLogLogs hold together.",
+        syntax: "@key+",
         run: pfcount,
         ..in_group("hyperloglog")
     }
     .of(Kind::CachedRead),
-    Command {
+    CommandSpec {
         name: "pfmerge",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -47,11 +49,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "2.8.9",
         complexity: "O(N) for N keys, of up to 16,384 registers each",
         summary: "Adds the elements of HyperLogLogs to the first of them.",
+        syntax: "@destkey [@sourcekey]+",
         run: pfmerge,
         ..in_group("hyperloglog")
     }
     .of(Kind::Merge),
-    Command {
+    CommandSpec {
         name: "pfdebug",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::ADMIN),
@@ -59,10 +62,11 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "2.8.9",
         complexity: "N/A",
         summary: "Shows the inside of a HyperLogLog: ENCODING, GETREG, DECODE; or makes it dense: TODENSE.",
+        syntax: "subcommand @key",
         run: pfdebug,
         ..in_group("hyperloglog")
     },
-    Command {
+    CommandSpec {
         name: "pfselftest",
         arity: 1,
         flags: Flags::ADMIN,

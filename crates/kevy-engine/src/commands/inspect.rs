@@ -6,7 +6,7 @@ use crate::digest::Digest;
 use crate::keyspace::{Encoding, Entry};
 use crate::number::integer;
 use crate::rdb::Encoded;
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::string::{String, ToString};
 use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
@@ -22,21 +22,22 @@ const ADMIN: Flags = Flags::ADMIN
 const NOT_WHILE_LOADING: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::STALE);
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "memory",
         arity: -2,
         since: "4.0.0",
         complexity: "See the subcommands",
         summary: "Inspects memory use.",
         run: no_subcommand,
-        subcommands: &[Command {
+        subcommands: &[CommandSpec {
             name: "usage",
             arity: -3,
             flags: Flags::READONLY,
             since: "4.0.0",
             complexity: "O(N) for N samples",
             summary: "Tells how many bytes a key takes with its value.",
+            syntax: "@key [SAMPLES=#count]",
             run: usage,
             ..KEYED
         }],
@@ -44,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
         keys: Keys::None,
         ..KEYED
     },
-    Command {
+    CommandSpec {
         name: "debug",
         arity: -2,
         flags: ADMIN,
@@ -52,25 +53,28 @@ pub(super) const COMMANDS: &[Command] = &[
         summary: "Helps with testing and troubleshooting.",
         run: no_subcommand,
         subcommands: &[
-            Command {
+            CommandSpec {
                 name: "object",
                 summary: "Tells how a key's value is stored.",
+                syntax: "@key",
                 run: debug_object,
                 ..KEYED
             },
-            Command {
+            CommandSpec {
                 name: "sdslen",
                 summary: "Tells how long a key and its string are.",
+                syntax: "@key",
                 run: sds_length,
                 ..KEYED
             },
-            Command {
+            CommandSpec {
                 name: "listpack",
                 summary: "Says whether a key's value is kept compactly.",
+                syntax: "@key",
                 run: listpack,
                 ..KEYED
             },
-            Command {
+            CommandSpec {
                 name: "digest",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -81,7 +85,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 run: digest,
                 ..KEYED
             },
-            Command {
+            CommandSpec {
                 name: "digest-value",
                 arity: -2,
                 flags: NOT_WHILE_LOADING,
@@ -93,6 +97,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 placement: Placement::Split(Join::ByPosition),
                 complexity: "O(N) where N is what the keys hold",
                 summary: "Returns a digest of what each key holds.",
+                syntax: "[@key]+",
                 run: digest_value,
                 ..KEYED
             },
@@ -102,7 +107,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .of(Kind::Status),
 ];
 
-const KEYED: Command = Command {
+const KEYED: CommandSpec = CommandSpec {
     arity: 3,
     flags: ADMIN,
     keys: KEY_OF_SUBCOMMAND,

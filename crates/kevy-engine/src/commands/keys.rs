@@ -5,9 +5,9 @@ use super::is_option;
 use crate::glob;
 use crate::keyspace::{Cursor, Entry, ExpiryMode, ForeignKeys, HIDDEN_AT, Keyspace};
 use crate::number::{database_below, integer};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::log::{MAX_DATABASES, Scoped};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Now;
@@ -18,8 +18,8 @@ pub(super) const SCAN_COUNT: usize = 10;
 const RANDOM_KEY_TRIES: usize = 100;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "keys",
         arity: 2,
         flags: Flags::READONLY,
@@ -28,12 +28,14 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for a database of N keys",
         summary: "Lists every key whose name fits a glob.",
+        syntax: "~pattern",
+        tips: &[Tip::AllShards, Tip::RandomOrder],
         run: keys,
         ..in_group("generic")
     }
     .of(Kind::Enumerate)
     .with(Flags::DANGEROUS),
-    Command {
+    CommandSpec {
         name: "scan",
         arity: -2,
         flags: Flags::READONLY,
@@ -42,10 +44,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "2.8.0",
         complexity: "O(1) per call, O(N) to scan all N",
         summary: "Iterates over the key names, some at each call.",
+        syntax: "#cursor [MATCH=~pattern] [COUNT=#count] [TYPE=type]",
+        tips: &[Tip::RandomOutput, Tip::SpecialRequest, Tip::SpecialResponse],
         run: scan,
         ..in_group("generic")
     },
-    Command {
+    CommandSpec {
         name: "randomkey",
         arity: 1,
         flags: Flags::READONLY,
@@ -54,10 +58,11 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Picks any key.",
+        tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
         run: randomkey,
         ..in_group("generic")
     },
-    Command {
+    CommandSpec {
         name: "dbsize",
         arity: 1,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -66,11 +71,12 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Counts the keys of the selected database.",
+        tips: &[Tip::AllShards, Tip::Sum],
         run: dbsize,
         ..in_group("server")
     }
     .of(Kind::Enumerate),
-    Command {
+    CommandSpec {
         name: "flushall",
         arity: -1,
         flags: Flags::WRITE,
@@ -79,12 +85,14 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for a server with N keys",
         summary: "Empties every database.",
+        syntax: "[ASYNC | SYNC]",
+        tips: &[Tip::AllShards, Tip::AllSucceeded],
         run: flushall,
         ..in_group("server")
     }
     .of(Kind::FlushAll)
     .with(Flags::DANGEROUS),
-    Command {
+    CommandSpec {
         name: "flushdb",
         arity: -1,
         flags: Flags::WRITE,
@@ -93,12 +101,14 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for a database of N keys",
         summary: "Removes all keys of the selected database.",
+        syntax: "[ASYNC | SYNC]",
+        tips: &[Tip::AllShards, Tip::AllSucceeded],
         run: flushdb,
         ..in_group("server")
     }
     .of(Kind::FlushDatabase)
     .with(Flags::DANGEROUS),
-    Command {
+    CommandSpec {
         name: "swapdb",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
@@ -107,6 +117,7 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "4.0.0",
         complexity: "O(N) for N keys that clients watch or wait for",
         summary: "Exchanges the contents of two databases.",
+        syntax: "#index1 #index2",
         run: swapdb,
         ..in_group("server")
     }
@@ -116,7 +127,7 @@ pub(super) const COMMANDS: &[Command] = &[
 
 /// Applies a [`Scoped`] effect. It belongs to no family, so no client can name it.
 #[doc(hidden)]
-pub const SCOPED_EFFECT: &Command = &Command {
+pub const SCOPED_EFFECT: &crate::Command = &CommandSpec {
     name: "scoped",
     arity: -2,
     flags: Flags::WRITE,
@@ -124,7 +135,8 @@ pub const SCOPED_EFFECT: &Command = &Command {
     placement: Placement::EveryShard(Join::Same),
     run: scoped,
     ..in_group("server")
-};
+}
+.row();
 
 fn keys(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let filter = Filter {

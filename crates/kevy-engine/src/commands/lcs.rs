@@ -3,13 +3,13 @@
 mod subsequence;
 
 use super::columns::in_group;
-use crate::{Command, Context, number};
-use kevy_proto::command::{Flags, Row, TWO_KEYS};
+use crate::{CommandSpec, Context, number};
+use kevy_proto::command::{Flags, Spec, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use subsequence::Run;
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[Command] = &[Row {
+pub(super) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "lcs",
     arity: -3,
     flags: Flags::READONLY,
@@ -17,6 +17,7 @@ pub(super) const COMMANDS: &[Command] = &[Row {
     since: "7.0.0",
     complexity: "O(N M) for strings of N and M bytes",
     summary: "Compares two strings for the longest subsequence that they share.",
+    syntax: "@key1 @key2 [LEN] [IDX] [MINMATCHLEN=#min-match-len] [WITHMATCHLEN]",
     run: lcs,
     ..in_group("string")
 }];

@@ -3,12 +3,12 @@
 use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use super::reply_help;
 use crate::keyspace::{AccessTracking, Entry};
-use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Row};
+use crate::{CommandSpec, Context};
+use kevy_proto::command::{Flags, Keys, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[Row {
+pub(super) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "object",
     arity: -2,
     flags: Flags::NONE,
@@ -23,14 +23,18 @@ pub(super) const COMMANDS: &[Command] = &[Row {
             "2.2.3",
             "Names the layout of a value in memory.",
             encoding,
-        ),
+        )
+        .syntax("@key")
+        .tips(&[Tip::RandomOutput]),
         row(
             "freq",
             "4.0.0",
             "Tells how often a key is used, as LFU eviction counts it.",
             freq,
-        ),
-        Row {
+        )
+        .syntax("@key")
+        .tips(&[Tip::RandomOutput]),
+        Spec {
             arity: 2,
             flags: Flags::LOADING.with(Flags::STALE),
             keys: Keys::None,
@@ -41,13 +45,17 @@ pub(super) const COMMANDS: &[Command] = &[Row {
             "2.2.3",
             "Tells for how many seconds a key has been unused.",
             idletime,
-        ),
+        )
+        .syntax("@key")
+        .tips(&[Tip::RandomOutput]),
         row(
             "refcount",
             "2.2.3",
             "Replies 1 for any key, because values are never shared.",
             refcount,
-        ),
+        )
+        .syntax("@key")
+        .tips(&[Tip::RandomOutput]),
     ],
     ..in_group("generic")
 }];
@@ -57,8 +65,8 @@ const fn row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> Command {
-    Row {
+) -> CommandSpec {
+    Spec {
         name,
         arity: 3,
         flags: Flags::READONLY,

@@ -5,12 +5,18 @@ pub(super) mod members;
 pub(super) mod random;
 
 use super::columns::in_group;
-use crate::Command;
-use kevy_proto::command::{Flags, Keys, Row};
+use crate::CommandSpec;
+use kevy_proto::command::{Flags, Keys, Spec};
 
 /// What most rows of sets share.
-const fn row(name: &'static str, arity: i32, flags: Flags, keys: Keys, run: crate::Run) -> Command {
-    Row {
+const fn row(
+    name: &'static str,
+    arity: i32,
+    flags: Flags,
+    keys: Keys,
+    run: crate::Run,
+) -> CommandSpec {
+    Spec {
         name,
         arity,
         flags,

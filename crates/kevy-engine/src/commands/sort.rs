@@ -16,15 +16,15 @@ use super::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::{Collection, End, List};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[Command] = &[
-    Command {
+pub(super) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "sort",
         arity: -2,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -35,18 +35,20 @@ pub(super) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: COMPLEXITY,
         summary: "Orders a collection by its elements or by other keys, and can store the result.",
+        syntax: "@key [BY=~pattern] [LIMIT=(#offset #count)] [GET=~pattern]++ [ASC | DESC] [ALPHA] [STORE=@destination]",
         run: |cx, args| sort(cx, args, true),
         ..in_group("generic")
     }
     .of(Kind::Sort)
     .with(Flags::DANGEROUS),
-    Command {
+    CommandSpec {
         name: "sort_ro",
         arity: -2,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
         since: "7.0.0",
         complexity: COMPLEXITY,
         summary: "As SORT, without STORE.",
+        syntax: "@key [BY=~pattern] [LIMIT=(#offset #count)] [GET=~pattern]++ [ASC | DESC] [ALPHA]",
         run: |cx, args| sort(cx, args, false),
         ..in_group("generic")
     }

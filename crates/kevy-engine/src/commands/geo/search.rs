@@ -9,7 +9,7 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::SortedSet;
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::format;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -17,18 +17,19 @@ use kevy_proto::command::{Flags, Keys, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "geosearch",
         arity: -7,
         flags: Flags::READONLY,
         since: "6.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places in a circle, a box or a polygon.",
+        syntax: "@key [FROMMEMBER=member | FROMLONLAT=(%longitude %latitude)] (BYRADIUS=%radius (M | KM | FT | MI) | BYBOX=%width %height (M | KM | FT | MI) | BYPOLYGON=#num-vertices (%longitude %latitude)+) [ASC | DESC] [COUNT=#count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         run: geosearch,
         ..in_group("geo")
     },
-    Command {
+    CommandSpec {
         name: "geosearchstore",
         arity: -8,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -36,11 +37,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEOSEARCH, writing the result to a key.",
+        syntax: "@destination @source [FROMMEMBER=member | FROMLONLAT=(%longitude %latitude)] (BYRADIUS=%radius (M | KM | FT | MI) | BYBOX=%width %height (M | KM | FT | MI) | BYPOLYGON=#num-vertices (%longitude %latitude)+) [ASC | DESC] [COUNT=#count [ANY]] [STOREDIST]",
         run: geosearchstore,
         ..in_group("geo")
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         name: "georadius",
         arity: -6,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -51,21 +53,23 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "3.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places around a point, and can store them.",
+        syntax: "@key %longitude %latitude %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC] [STORE=@key | STOREDIST=@key]",
         run: georadius,
         ..in_group("geo")
     }
     .of(Kind::Search),
-    Command {
+    CommandSpec {
         name: "georadius_ro",
         arity: -6,
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEORADIUS, without STORE.",
+        syntax: "@key %longitude %latitude %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC]",
         run: georadius_ro,
         ..in_group("geo")
     },
-    Command {
+    CommandSpec {
         name: "georadiusbymember",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -76,17 +80,19 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "3.2.0",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "Finds the places around a stored one, and can store them.",
+        syntax: "@key member %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC] [STORE=@key | STOREDIST=@key]",
         run: georadiusbymember,
         ..in_group("geo")
     }
     .of(Kind::Search),
-    Command {
+    CommandSpec {
         name: "georadiusbymember_ro",
         arity: -5,
         flags: Flags::READONLY,
         since: "3.2.10",
         complexity: "O(log N + M) for N members, M of them near the shape; O(M log M) to sort them",
         summary: "As GEORADIUSBYMEMBER, without STORE.",
+        syntax: "@key member %radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT=#count [ANY]] [ASC | DESC]",
         run: georadiusbymember_ro,
         ..in_group("geo")
     },

@@ -8,8 +8,9 @@ use crate::keyspace::ExpiryMode;
 use crate::number::{integer, parse_i64};
 use crate::value::Hash;
 use crate::value::hash::LATEST_DEADLINE_MS;
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
+use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::UnixMillis;
 
@@ -29,16 +30,16 @@ const SINCE: &str = "7.4.0";
 
 /// The commands about field expiry.
 #[rustfmt::skip]
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    row("hexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in seconds.", |cx, args| hexpire(cx, args, Given::SECONDS_FROM_NOW)),
-    row("hpexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in milliseconds.", |cx, args| hexpire(cx, args, Given::MILLIS_FROM_NOW)),
-    row("hexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in seconds.", |cx, args| hexpire(cx, args, Given::UNIX_SECONDS)),
-    row("hpexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in milliseconds.", |cx, args| hexpire(cx, args, Given::UNIX_MILLIS)),
-    row("hpersist", -5, WRITE, SINCE, PER_FIELD, "Removes the expiry of fields of a hash.", hpersist),
-    row("httl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in seconds.", |cx, args| httl(cx, args, Given::SECONDS_FROM_NOW)),
-    row("hpttl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in milliseconds.", |cx, args| httl(cx, args, Given::MILLIS_FROM_NOW)),
-    row("hexpiretime", -5, READ, SINCE, PER_FIELD, "Returns when fields of a hash go, as a Unix time in seconds.", |cx, args| httl(cx, args, Given::UNIX_SECONDS)),
-    row("hpexpiretime", -5, READ, SINCE, PER_FIELD, "Returns when fields of a hash go, as a Unix time in milliseconds.", |cx, args| httl(cx, args, Given::UNIX_MILLIS)),
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    row("hexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in seconds.", |cx, args| hexpire(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key #seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hpexpire", -6, GROW, SINCE, PER_FIELD, "Sets the time to live of fields of a hash in milliseconds.", |cx, args| hexpire(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key #milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in seconds.", |cx, args| hexpire(cx, args, Given::UNIX_SECONDS)).syntax("@key ^unix-time-seconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hpexpireat", -6, GROW, SINCE, PER_FIELD, "Sets when fields of a hash go, as a Unix time in milliseconds.", |cx, args| hexpire(cx, args, Given::UNIX_MILLIS)).syntax("@key ^unix-time-milliseconds [NX | XX | GT | LT] FIELDS=(#numfields field+)"),
+    row("hpersist", -5, WRITE, SINCE, PER_FIELD, "Removes the expiry of fields of a hash.", hpersist).syntax("@key FIELDS=(#numfields field+)"),
+    row("httl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in seconds.", |cx, args| httl(cx, args, Given::SECONDS_FROM_NOW)).syntax("@key FIELDS=(#numfields field+)").tips(&[Tip::RandomOutput]),
+    row("hpttl", -5, READ, SINCE, PER_FIELD, "Returns the time to live of fields of a hash in milliseconds.", |cx, args| httl(cx, args, Given::MILLIS_FROM_NOW)).syntax("@key FIELDS=(#numfields field+)").tips(&[Tip::RandomOutput]),
+    row("hexpiretime", -5, READ, SINCE, PER_FIELD, "Returns when fields of a hash go, as a Unix time in seconds.", |cx, args| httl(cx, args, Given::UNIX_SECONDS)).syntax("@key FIELDS=(#numfields field+)"),
+    row("hpexpiretime", -5, READ, SINCE, PER_FIELD, "Returns when fields of a hash go, as a Unix time in milliseconds.", |cx, args| httl(cx, args, Given::UNIX_MILLIS)).syntax("@key FIELDS=(#numfields field+)"),
 ];
 
 /// `HEXPIRE key time [NX|XX|GT|LT] FIELDS count field ...`

@@ -8,23 +8,24 @@ use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::value::End;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 const POP: Flags = Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::BLOCKING);
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    BLPOP.of(Kind::Pop),
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    BLPOP.of(Kind::Pop).syntax("@key+ %timeout"),
+    CommandSpec {
         name: "brpop",
         summary: "As RPOP on the first of several lists, waiting while all are empty.",
+        syntax: "@key+ %timeout",
         run: |cx, args| pop_first(cx, args, End::Right),
         ..BLPOP
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "blmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -32,11 +33,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K + M) for K keys and M results",
         summary: "As LMPOP, waiting while all lists are empty.",
+        syntax: "%timeout #numkeys @key+ (LEFT | RIGHT) [COUNT=#count]",
         run: blmpop,
         ..in_group("list")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "blmove",
         arity: 6,
         flags: POP.with(Flags::DENYOOM),
@@ -44,11 +46,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Moves an element between lists, waiting while the source is empty.",
+        syntax: "@source @destination (LEFT | RIGHT) (LEFT | RIGHT) %timeout",
         run: blmove,
         ..in_group("list")
     }
     .of(Kind::Transfer),
-    Command {
+    CommandSpec {
         name: "brpoplpush",
         arity: 4,
         flags: POP.with(Flags::DENYOOM),
@@ -56,13 +59,14 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Moves an element between lists, waiting while the source is empty.",
+        syntax: "@source @destination %timeout",
         run: brpoplpush,
         ..in_group("list")
     }
     .of(Kind::Transfer),
 ];
 
-const BLPOP: Command = Command {
+const BLPOP: CommandSpec = CommandSpec {
     name: "blpop",
     arity: -3,
     flags: POP,

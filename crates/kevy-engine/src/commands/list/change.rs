@@ -5,52 +5,56 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::{End, List};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "lset",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
         complexity: "O(N) for a list of N elements; O(1) at its ends",
         summary: "Overwrites one position of a list.",
+        syntax: "@key #index element",
         run: lset,
         ..in_group("list")
     }
     .of(Kind::Update),
-    Command {
+    CommandSpec {
         name: "linsert",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(N) for a list of N elements",
         summary: "Adds to a list beside a given element.",
+        syntax: "@key (BEFORE | AFTER) pivot element",
         run: linsert,
         ..in_group("list")
     }
     .of(Kind::Insert),
-    Command {
+    CommandSpec {
         name: "lrem",
         arity: 4,
         flags: Flags::WRITE,
         since: "1.0.0",
         complexity: "O(N) for a list of N elements",
         summary: "Drops occurrences of a value from a list.",
+        syntax: "@key #count element",
         run: lrem,
         ..in_group("list")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "ltrim",
         arity: 4,
         flags: Flags::WRITE,
         since: "1.0.0",
         complexity: "O(N) for N elements dropped",
         summary: "Removes all elements of a list outside of a range.",
+        syntax: "@key #start #stop",
         run: ltrim,
         ..in_group("list")
     }

@@ -4,37 +4,39 @@ use super::end_at;
 use crate::commands::columns::{COUNTED_KEYS, in_group};
 use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::{End, List};
-use crate::{Command, Context, Effects, EventClasses, Keyspace};
+use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
 use alloc::string::String;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "lpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(N) for N results",
         summary: "Takes elements from the head of a list.",
+        syntax: "@key [#count]",
         run: |cx, args| pop_one_or_count(cx, args, "lpop", End::Left),
         ..in_group("list")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "rpop",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(N) for N results",
         summary: "Takes elements from the tail of a list.",
+        syntax: "@key [#count]",
         run: |cx, args| pop_one_or_count(cx, args, "rpop", End::Right),
         ..in_group("list")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "lmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
@@ -42,6 +44,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K + M) for K keys and M results",
         summary: "Removes and returns elements of the first list that has any.",
+        syntax: "#numkeys @key+ (LEFT | RIGHT) [COUNT=#count]",
         run: lmpop,
         ..in_group("list")
     }

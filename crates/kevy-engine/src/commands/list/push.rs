@@ -2,40 +2,44 @@
 
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
-use crate::{Command, Context, Effects, EventClasses};
+use crate::{CommandSpec, Context, Effects, EventClasses};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     row(
         "lpush",
         "1.0.0",
         "Adds elements at the head of a list.",
         |cx, args| push(cx, args, End::Left),
     )
-    .of(Kind::Insert),
+    .of(Kind::Insert)
+    .syntax("@key element+"),
     row(
         "rpush",
         "1.0.0",
         "Adds elements at the tail of a list.",
         |cx, args| push(cx, args, End::Right),
     )
-    .of(Kind::Insert),
+    .of(Kind::Insert)
+    .syntax("@key element+"),
     row(
         "lpushx",
         "2.2.0",
         "Adds elements at the head of a list, only if the list exists.",
         |cx, args| push_if_there(cx, args, End::Left),
     )
-    .of(Kind::Insert),
+    .of(Kind::Insert)
+    .syntax("@key element+"),
     row(
         "rpushx",
         "2.2.0",
         "Adds elements at the tail of a list, only if the list exists.",
         |cx, args| push_if_there(cx, args, End::Right),
     )
-    .of(Kind::Insert),
+    .of(Kind::Insert)
+    .syntax("@key element+"),
 ];
 
 const fn row(
@@ -43,8 +47,8 @@ const fn row(
     since: &'static str,
     summary: &'static str,
     run: crate::Run,
-) -> Command {
-    Command {
+) -> CommandSpec {
+    CommandSpec {
         name,
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),

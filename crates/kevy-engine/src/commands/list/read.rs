@@ -5,51 +5,55 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::{End, List};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "llen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Counts the elements of a list.",
+        syntax: "@key",
         run: llen,
         ..in_group("list")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "lindex",
         arity: 3,
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(N) for a list of N elements; O(1) at its ends",
         summary: "Reads one position of a list.",
+        syntax: "@key #index",
         run: lindex,
         ..in_group("list")
     },
-    Command {
+    CommandSpec {
         name: "lrange",
         arity: 4,
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: "O(N + M) to skip N elements and return M",
         summary: "Reads a list between two positions.",
+        syntax: "@key #start #stop",
         run: lrange,
         ..in_group("list")
     },
-    Command {
+    CommandSpec {
         name: "lpos",
         arity: -3,
         flags: Flags::READONLY,
         since: "6.0.6",
         complexity: "O(N) for a list of N elements",
         summary: "Returns the indices of equal elements of a list.",
+        syntax: "@key element [RANK=#rank] [COUNT=#num-matches] [MAXLEN=#len]",
         run: lpos,
         ..in_group("list")
     },

@@ -5,15 +5,15 @@ use super::push::push_event;
 use super::{end_at, end_name};
 use crate::commands::columns::in_group;
 use crate::value::{End, List};
-use crate::{Command, Context, Effects, EventClasses, Keyspace};
+use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "lmove",
         arity: 5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -21,11 +21,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Moves an element from an end of a list to an end of another and returns it.",
+        syntax: "@source @destination (LEFT | RIGHT) (LEFT | RIGHT)",
         run: lmove,
         ..in_group("list")
     }
     .of(Kind::Transfer),
-    Command {
+    CommandSpec {
         name: "rpoplpush",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -33,6 +34,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Moves the last element of a list to the head of another and returns it.",
+        syntax: "@source @destination",
         run: rpoplpush,
         ..in_group("list")
     }

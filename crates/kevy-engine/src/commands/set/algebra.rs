@@ -6,33 +6,37 @@ use crate::commands::is_option;
 use crate::keyspace::{Derivation, Entry, Reads};
 use crate::number::parse_i64;
 use crate::value::{Collection, EncodingLimits, Member, Set};
-use crate::{Command, Context, Effects, EventClasses, Keyspace};
+use crate::{CommandSpec, Context, Effects, EventClasses, Keyspace};
 use alloc::vec::Vec;
-use kevy_proto::command::{ALL_KEYS, Flags, Kind};
+use kevy_proto::command::{ALL_KEYS, Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         complexity: INTERSECTION_COMPLEXITY,
         summary: "Returns the intersection of sets.",
+        syntax: "@key+",
+        tips: &[Tip::RandomOrder],
         ..row("sinter", -2, Flags::READONLY, ALL_KEYS, |cx, args| {
             reply_combined(cx, args, Combination::Intersection)
         })
     },
-    Command {
+    CommandSpec {
         complexity: INTERSECTION_COMPLEXITY,
         summary: "As SINTER, writing the result to a key.",
+        syntax: "@destination @key+",
         ..row("sinterstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Intersection)
         })
     }
     .of(Kind::StoreAsUpdate),
-    Command {
+    CommandSpec {
         since: "7.0.0",
         complexity: INTERSECTION_COMPLEXITY,
         summary: "Counts the members that several sets share.",
+        syntax: "#numkeys @key+ [LIMIT=#limit]",
         ..row(
             "sintercard",
             -3,
@@ -41,31 +45,37 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             sintercard,
         )
     },
-    Command {
+    CommandSpec {
         complexity: TOTAL_COMPLEXITY,
         summary: "Lists the members that are in any of several sets.",
+        syntax: "@key+",
+        tips: &[Tip::RandomOrder],
         ..row("sunion", -2, Flags::READONLY, ALL_KEYS, |cx, args| {
             reply_combined(cx, args, Combination::Union)
         })
     },
-    Command {
+    CommandSpec {
         complexity: TOTAL_COMPLEXITY,
         summary: "As SUNION, writing the result to a key.",
+        syntax: "@destination @key+",
         ..row("sunionstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Union)
         })
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         complexity: TOTAL_COMPLEXITY,
         summary: "Returns what a set has and others have not.",
+        syntax: "@key+",
+        tips: &[Tip::RandomOrder],
         ..row("sdiff", -2, Flags::READONLY, ALL_KEYS, |cx, args| {
             reply_combined(cx, args, Combination::Difference)
         })
     },
-    Command {
+    CommandSpec {
         complexity: TOTAL_COMPLEXITY,
         summary: "Stores what a set has and others have not in a key.",
+        syntax: "@destination @key+",
         ..row("sdiffstore", -3, STORE, ALL_KEYS, |cx, args| {
             store_combined(cx, args, Combination::Difference)
         })

@@ -3,16 +3,17 @@
 use super::row;
 use crate::commands::element_scan::{self, ElementScan};
 use crate::value::{Member, Set};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, ONE_KEY, TWO_KEYS};
+use kevy_proto::command::{Flags, Kind, ONE_KEY, TWO_KEYS, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         complexity: "O(N) for N elements given",
         summary: "Puts members into a set.",
+        syntax: "@key member+",
         ..row(
             "sadd",
             -3,
@@ -22,19 +23,22 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     }
     .of(Kind::Insert),
-    Command {
+    CommandSpec {
         complexity: "O(N) for N members named",
         summary: "Takes given members out of a set.",
+        syntax: "@key member+",
         ..row("srem", -3, Flags::WRITE.with(Flags::FAST), ONE_KEY, srem)
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         summary: "Transfers a member between sets.",
+        syntax: "@source @destination member",
         ..row("smove", 4, Flags::WRITE.with(Flags::FAST), TWO_KEYS, smove)
     }
     .of(Kind::Transfer),
-    Command {
+    CommandSpec {
         summary: "Says whether a member is in a set.",
+        syntax: "@key member",
         ..row(
             "sismember",
             3,
@@ -44,10 +48,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         since: "6.2.0",
         complexity: "O(N) for N members named",
         summary: "Says for each of the given members whether it is in a set.",
+        syntax: "@key member+",
         ..row(
             "smismember",
             -3,
@@ -56,8 +61,9 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
             smismember,
         )
     },
-    Command {
+    CommandSpec {
         summary: "Tells the size of a set.",
+        syntax: "@key",
         ..row(
             "scard",
             2,
@@ -67,15 +73,19 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         )
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         complexity: "O(N) for a set of N members",
         summary: "Reads a whole set.",
+        syntax: "@key",
+        tips: &[Tip::RandomOrder],
         ..row("smembers", 2, Flags::READONLY, ONE_KEY, smembers)
     },
-    Command {
+    CommandSpec {
         since: "2.8.0",
         complexity: "O(1) per call, O(N) to scan all N",
         summary: "Iterates over the members of a set, some at each call.",
+        syntax: "@key #cursor [MATCH=~pattern] [COUNT=#count]",
+        tips: &[Tip::RandomOutput],
         ..row("sscan", -3, Flags::READONLY, ONE_KEY, sscan)
     },
 ];

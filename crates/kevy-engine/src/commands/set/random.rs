@@ -3,9 +3,9 @@
 use super::row;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_count, pop_count};
 use crate::value::{Set, emit_in_batches};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind, ONE_KEY};
+use kevy_proto::command::{Flags, Kind, ONE_KEY, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -13,16 +13,20 @@ use kevy_proto::rng::Rng;
 const MOST_REPEATED: u64 = 1 << 24;
 
 /// The commands of this family.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         complexity: "O(N) for N results",
         summary: "Removes and returns random members of a set.",
+        syntax: "@key [#count]",
+        tips: &[Tip::RandomOutput],
         ..row("spop", -2, Flags::WRITE.with(Flags::FAST), ONE_KEY, spop)
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         complexity: "O(N) for N results",
         summary: "Returns random members of a set.",
+        syntax: "@key [#count]",
+        tips: &[Tip::RandomOutput],
         ..row("srandmember", -2, Flags::READONLY, ONE_KEY, srandmember)
     },
 ];

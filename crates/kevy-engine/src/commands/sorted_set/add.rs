@@ -4,31 +4,33 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::sorted_set::{emit_additions, is_change};
 use crate::value::{EncodingLimits, SortedSet};
-use crate::{Command, Context, EventClasses, double};
+use crate::{CommandSpec, Context, EventClasses, double};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zadd",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(M log N) for M of N members",
         summary: "Gives scores to new or existing members of a sorted set.",
+        syntax: "@key [NX | XX] [GT | LT] [CH] [INCR] (%score member)+",
         run: zadd,
         ..in_group("sorted-set")
     }
     .of(Kind::Update),
-    Command {
+    CommandSpec {
         name: "zincrby",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(log N) for N members",
         summary: "Adds a number to a member's score.",
+        syntax: "@key %increment member",
         run: zincrby,
         ..in_group("sorted-set")
     },

@@ -5,7 +5,7 @@ use super::pop::{End, end_at, pop_first, pop_first_many};
 use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};
 use crate::commands::picking::BatchPop;
 use crate::wait::{Awaited, KEYS_BEFORE_TIMEOUT, timeout};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
@@ -15,16 +15,17 @@ const POP: Flags = Flags::WRITE
     .with(Flags::FAST);
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    BZPOPMIN.of(Kind::Pop),
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    BZPOPMIN.of(Kind::Pop).syntax("@key+ %timeout"),
+    CommandSpec {
         name: "bzpopmax",
         summary: "As ZPOPMAX on the first of several keys, waiting while all are empty.",
+        syntax: "@key+ %timeout",
         run: |cx, args| pop(cx, args, End::Max),
         ..BZPOPMIN
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "bzmpop",
         arity: -5,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -32,13 +33,14 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K + M log N) for K keys, and M of N members",
         summary: "As ZMPOP, waiting while all keys are empty.",
+        syntax: "%timeout #numkeys @key+ (MIN | MAX) [COUNT=#count]",
         run: bzmpop,
         ..in_group("sorted-set")
     }
     .of(Kind::Pop),
 ];
 
-const BZPOPMIN: Command = Command {
+const BZPOPMIN: CommandSpec = CommandSpec {
     name: "bzpopmin",
     arity: -3,
     flags: POP,

@@ -8,7 +8,7 @@ use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::sorted_set::Accumulator;
-use crate::{Command, Context, double};
+use crate::{CommandSpec, Context, double};
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,8 +16,8 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zunion",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -25,10 +25,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that are in any of several sorted sets, with combined scores.",
+        syntax: "#numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)] [WITHSCORES]",
         run: zunion,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zinter",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -36,10 +37,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
         summary: "Lists the members that several sorted sets share, with combined scores.",
+        syntax: "#numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)] [WITHSCORES]",
         run: zinter,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zdiff",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -47,10 +49,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "Lists the members that only the first of several sorted sets has.",
+        syntax: "#numkeys @key+ [WITHSCORES]",
         run: zdiff,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zunionstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -58,11 +61,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "2.0.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "As ZUNION, writing the result to a key.",
+        syntax: "@destination #numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)]",
         run: zunionstore,
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         name: "zinterstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -70,11 +74,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "2.0.0",
         complexity: "O(K N + M log M) for K sets, the smallest with N members, and M results",
         summary: "As ZINTER, writing the result to a key.",
+        syntax: "@destination #numkeys @key+ [WEIGHTS=%weight]+ [AGGREGATE=(SUM | MIN | MAX | COUNT)]",
         run: zinterstore,
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         name: "zdiffstore",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::MOVABLEKEYS),
@@ -82,11 +87,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(N + M log M) for N members in all inputs and M results",
         summary: "As ZDIFF, writing the result to a key.",
+        syntax: "@destination #numkeys @key+",
         run: zdiffstore,
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         name: "zintercard",
         arity: -3,
         flags: Flags::READONLY.with(Flags::MOVABLEKEYS),
@@ -94,6 +100,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K N) for K sets, the smallest with N members",
         summary: "Counts the members that several sorted sets share.",
+        syntax: "#numkeys @key+ [LIMIT=#limit]",
         run: zintercard,
         ..in_group("sorted-set")
     },

@@ -4,80 +4,87 @@ use super::bounds::{Bounds, MemberBounds, ScoreBounds};
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::value::SortedSet;
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zscore",
         arity: 3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Reads a member's score.",
+        syntax: "@key member",
         run: zscore,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zmscore",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(N) for N members named",
         summary: "Reads the scores of several members.",
+        syntax: "@key member+",
         run: zmscore,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zcard",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(1)",
         summary: "Tells the size of a sorted set.",
+        syntax: "@key",
         run: zcard,
         ..in_group("sorted-set")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "zrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log(N))",
         summary: "Tells a member's position, counted from the lowest score.",
+        syntax: "@key member [WITHSCORE]",
         run: zrank,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrevrank",
         arity: -3,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log(N))",
         summary: "Tells a member's position, counted from the highest score.",
+        syntax: "@key member [WITHSCORE]",
         run: zrevrank,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(log N) for N members",
         summary: "Counts the members between two scores.",
+        syntax: "@key %min %max",
         run: zcount,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zlexcount",
         arity: 4,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.8.9",
         complexity: "O(log N) for N members",
         summary: "Counts the members between two names.",
+        syntax: "@key min max",
         run: zlexcount,
         ..in_group("sorted-set")
     },

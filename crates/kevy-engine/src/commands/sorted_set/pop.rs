@@ -7,36 +7,38 @@ use crate::commands::is_option;
 use crate::commands::picking::{BatchPop, pop_count};
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zpopmin",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(M log N) for M of N members",
         summary: "Takes members from the low end of a sorted set.",
+        syntax: "@key [#count]",
         run: zpopmin,
         ..in_group("sorted-set")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "zpopmax",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(M log N) for M of N members",
         summary: "Takes members from the high end of a sorted set.",
+        syntax: "@key [#count]",
         run: zpopmax,
         ..in_group("sorted-set")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "zmpop",
         arity: -4,
         flags: Flags::WRITE.with(Flags::MOVABLEKEYS),
@@ -44,6 +46,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "7.0.0",
         complexity: "O(K + M log N) for K keys, and M of N members",
         summary: "Takes members from one end of the first sorted set that has any.",
+        syntax: "#numkeys @key+ (MIN | MAX) [COUNT=#count]",
         run: zmpop,
         ..in_group("sorted-set")
     }

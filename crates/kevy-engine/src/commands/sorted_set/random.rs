@@ -4,10 +4,10 @@ use super::reply_elements;
 use crate::commands::columns::in_group;
 use crate::commands::picking::{TOO_MANY_DRAWS, draw_options};
 use crate::value::SortedSet;
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
@@ -15,13 +15,15 @@ use kevy_proto::rng::Rng;
 const MAX_REPEATED: u64 = 1 << 24;
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "zrandmember",
     arity: -2,
     flags: Flags::READONLY,
     since: "6.2.0",
     complexity: "O(N) for N results",
     summary: "Samples a sorted set.",
+    syntax: "@key [#count [WITHSCORES]]",
+    tips: &[Tip::RandomOutput],
     run: zrandmember,
     ..in_group("sorted-set")
 }];

@@ -7,24 +7,25 @@ use crate::commands::is_option;
 use crate::keyspace::{Derivation, Reads};
 use crate::number::integer;
 use crate::value::SortedSet;
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use core::ops::Range;
 use kevy_proto::command::{Flags, Kind, TWO_KEYS};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zrange",
         arity: -4,
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
         summary: "Reads a sorted set between two positions, scores or names.",
+        syntax: "@key start stop [BYSCORE | BYLEX] [REV] [LIMIT=(#offset #count)] [WITHSCORES]",
         run: zrange,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrangestore",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -32,57 +33,63 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "6.2.0",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE, writing the result to a key.",
+        syntax: "@dst @src min max [BYSCORE | BYLEX] [REV] [LIMIT=(#offset #count)]",
         run: zrangestore,
         ..in_group("sorted-set")
     }
     .of(Kind::Store),
-    Command {
+    CommandSpec {
         name: "zrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
         since: "1.0.5",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYSCORE.",
+        syntax: "@key %min %max [WITHSCORES] [LIMIT=(#offset #count)]",
         run: zrangebyscore,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrevrangebyscore",
         arity: -4,
         flags: Flags::READONLY,
         since: "2.2.0",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYSCORE and REV.",
+        syntax: "@key %max %min [WITHSCORES] [LIMIT=(#offset #count)]",
         run: zrevrangebyscore,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrangebylex",
         arity: -4,
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYLEX.",
+        syntax: "@key min max [LIMIT=(#offset #count)]",
         run: zrangebylex,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrevrangebylex",
         arity: -4,
         flags: Flags::READONLY,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with BYLEX and REV.",
+        syntax: "@key max min [LIMIT=(#offset #count)]",
         run: zrevrangebylex,
         ..in_group("sorted-set")
     },
-    Command {
+    CommandSpec {
         name: "zrevrange",
         arity: -4,
         flags: Flags::READONLY,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
         summary: "As ZRANGE with REV.",
+        syntax: "@key #start #stop [WITHSCORES]",
         run: zrevrange,
         ..in_group("sorted-set")
     },

@@ -4,53 +4,57 @@ use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use crate::commands::columns::in_group;
 use crate::value::SortedSet;
 use crate::value::sorted_set::emit_removals;
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "zrem",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "1.2.0",
         complexity: "O(M log N) for M of N members",
         summary: "Takes given members out of a sorted set.",
+        syntax: "@key member+",
         run: zrem,
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "zremrangebyrank",
         arity: 4,
         flags: Flags::WRITE,
         since: "2.0.0",
         complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two positions.",
+        syntax: "@key #start #stop",
         run: zremrangebyrank,
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "zremrangebyscore",
         arity: 4,
         flags: Flags::WRITE,
         since: "1.2.0",
         complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two scores.",
+        syntax: "@key %min %max",
         run: zremrangebyscore,
         ..in_group("sorted-set")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "zremrangebylex",
         arity: 4,
         flags: Flags::WRITE,
         since: "2.8.9",
         complexity: "O(log N + M) for M of N members",
         summary: "Drops the members between two names.",
+        syntax: "@key min max",
         run: zremrangebylex,
         ..in_group("sorted-set")
     }

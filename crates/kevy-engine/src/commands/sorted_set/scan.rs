@@ -5,19 +5,21 @@ use crate::commands::element_scan::{ElementScan, cursor, reply_head, reply_missi
 use crate::keyspace::Encoding;
 use crate::value::sorted_set::Cursor;
 use crate::value::{Collection, SortedSet};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Spec, Tip};
 use kevy_proto::resp::{Args, DoubleBuffer, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "zscan",
     arity: -3,
     flags: Flags::READONLY,
     since: "2.8.0",
     complexity: "O(1) per call, O(N) to scan all N",
     summary: "Reads a sorted set page by page.",
+    syntax: "@key #cursor [MATCH=~pattern] [COUNT=#count]",
+    tips: &[Tip::RandomOutput],
     run: zscan,
     ..in_group("sorted-set")
 }];

@@ -6,31 +6,35 @@ use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Group, Pending, Stream, StreamId};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(M log N) for M of N pending entries",
         summary: "Hands given pending entries to another consumer.",
+        syntax: "@key group consumer min-idle-time id+ [IDLE=#ms] [TIME=^unix-time-milliseconds] [RETRYCOUNT=#count] [FORCE] [JUSTID] [LASTID=lastid]",
+        tips: &[Tip::RandomOutput],
         run: xclaim,
         ..in_group("stream")
     }
     .of(Kind::Update),
-    Command {
+    CommandSpec {
         name: "xautoclaim",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(M log N) for M of N pending entries",
         summary: "Hands entries that have been pending for long to another consumer.",
+        syntax: "@key group consumer min-idle-time start [COUNT=#count] [JUSTID]",
+        tips: &[Tip::RandomOutput],
         run: xautoclaim,
         ..in_group("stream")
     }

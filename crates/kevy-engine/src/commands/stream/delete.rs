@@ -6,31 +6,33 @@ use crate::commands::is_option;
 use crate::number::parse_i64;
 use crate::value::EncodingLimits;
 use crate::value::stream::{IdText, Keep, Stream, StreamId, Trim};
-use crate::{Command, Context, Effects, EventClasses};
+use crate::{CommandSpec, Context, Effects, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xdelex",
         arity: -5,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "8.2.0",
         complexity: "O(G) for each entry, where G is the number of consumer groups.",
         summary: "Delete entries of a stream, with regard to its consumer groups",
+        syntax: "@key [KEEPREF | DELREF | ACKED] IDS=(#numids id+)",
         run: |cx, args| delete(cx, args, None),
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "xackdel",
         arity: -6,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "8.2.0",
         complexity: "O(G) for each entry, where G is the number of consumer groups.",
         summary: "Acknowledge entries for a consumer group and delete them",
+        syntax: "@key group [KEEPREF | DELREF | ACKED] IDS=(#numids id+)",
         run: |cx, args| delete(cx, args, Some(args.at(2))),
         ..in_group("stream")
     }

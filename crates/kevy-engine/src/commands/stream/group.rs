@@ -11,14 +11,14 @@ use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Group, Stream, StreamId};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xgroup",
         arity: -2,
         flags: Flags::NONE,
@@ -30,32 +30,35 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         subcommands: SUBCOMMANDS,
         ..in_group("stream")
     },
-    Command {
+    CommandSpec {
         name: "xack",
         arity: -4,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(M log N) for M of N pending entries",
         summary: "Confirms delivered entries, so that they are no longer pending.",
+        syntax: "@key group id+",
         run: xack,
         ..in_group("stream")
     }
     .of(Kind::Update),
 ];
 
-const SUBCOMMANDS: &[Command] = &[
-    Command {
+const SUBCOMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM),
+        syntax: "@key group (id | '$') [MKSTREAM] [ENTRIESREAD=#entries-read]",
         ..row(
             "create",
             "Starts a group at an ID. MKSTREAM also makes a missing stream.",
             create,
         )
     },
-    Command {
+    CommandSpec {
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "6.2.0",
+        syntax: "@key group consumer",
         ..row(
             "createconsumer",
             "Registers a name with a group.",
@@ -66,20 +69,23 @@ const SUBCOMMANDS: &[Command] = &[
         "delconsumer",
         "Drops a consumer and its pending entries.",
         delete_consumer,
-    ),
-    Command {
+    )
+    .syntax("@key group consumer"),
+    CommandSpec {
         arity: 4,
         complexity: "O(N) for N pending entries",
+        syntax: "@key group",
         ..row("destroy", "Drops a group with all of its state.", destroy)
     },
-    Command {
+    CommandSpec {
         arity: 2,
         flags: Flags::LOADING.with(Flags::STALE),
         keys: Keys::None,
         ..row("help", "Lists the subcommands.", help)
     },
-    Command {
+    CommandSpec {
         arity: -5,
+        syntax: "@key group (id | '$') [ENTRIESREAD=#entries-read]",
         ..row(
             "setid",
             "Chooses the ID after which a group goes on reading.",
@@ -88,8 +94,8 @@ const SUBCOMMANDS: &[Command] = &[
     },
 ];
 
-const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
-    Command {
+const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> CommandSpec {
+    CommandSpec {
         name,
         arity: 5,
         flags: Flags::WRITE,

@@ -6,12 +6,12 @@ use crate::commands::is_option;
 use crate::commands::reply_help;
 use crate::number::integer;
 use crate::value::stream::{Consumer, Entries, Entry, Group, Stream, StreamId};
-use crate::{Command, Context};
-use kevy_proto::command::{Flags, Keys, Row};
+use crate::{CommandSpec, Context};
+use kevy_proto::command::{Flags, Keys, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "xinfo",
     arity: -2,
     flags: Flags::NONE,
@@ -21,23 +21,26 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     summary: "Inspects a stream and its readers.",
     run: help,
     subcommands: &[
-        Row {
+        Spec {
             arity: 4,
+            syntax: "@key group",
+            tips: &[Tip::RandomOutput],
             ..row(
                 "consumers",
                 "Describes each reader of one group.",
                 consumers,
             )
         },
-        row("groups", "Describes how far each group has read.", groups),
-        Row {
+        row("groups", "Describes how far each group has read.", groups).syntax("@key"),
+        Spec {
             arity: 2,
             flags: Flags::LOADING.with(Flags::STALE),
             keys: Keys::None,
             ..row("help", "Lists the subcommands.", help)
         },
-        Row {
+        Spec {
             arity: -3,
+            syntax: "@key [FULL [COUNT=#count]]",
             ..row(
                 "stream",
                 "Describes a stream; with FULL, also its entries and groups.",
@@ -48,8 +51,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
     ..in_group("stream")
 }];
 
-const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> Command {
-    Row {
+const fn row(name: &'static str, summary: &'static str, run: crate::Run) -> CommandSpec {
+    Spec {
         name,
         arity: 3,
         flags: Flags::READONLY,

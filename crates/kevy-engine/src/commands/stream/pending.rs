@@ -5,19 +5,21 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Group, Pending, Stream, StreamId};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Row};
+use kevy_proto::command::{Flags, Spec, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[Row {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[Spec {
     name: "xpending",
     arity: -3,
     flags: Flags::READONLY,
     since: "5.0.0",
     complexity: "O(N) for N pending entries visited; the summary visits each consumer",
     summary: "Shows which deliveries of a group are unconfirmed.",
+    syntax: "@key group [[IDLE=#min-idle-time] start end #count [consumer]]",
+    tips: &[Tip::RandomOutput],
     run: xpending,
     ..in_group("stream")
 }];

@@ -5,40 +5,43 @@ use crate::commands::columns::in_group;
 use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::stream::{Stream, StreamId};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1)",
         summary: "Counts the entries of a stream.",
+        syntax: "@key",
         run: xlen,
         ..in_group("stream")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "xrange",
         arity: -4,
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Reads a stream between two IDs, oldest first.",
+        syntax: "@key start end [COUNT=#count]",
         run: xrange,
         ..in_group("stream")
     },
-    Command {
+    CommandSpec {
         name: "xrevrange",
         arity: -4,
         flags: Flags::READONLY,
         since: "5.0.0",
         complexity: REVERSE_COMPLEXITY,
         summary: "Reads a stream between two IDs, newest first.",
+        syntax: "@key end start [COUNT=#count]",
         run: xrevrange,
         ..in_group("stream")
     },

@@ -9,15 +9,15 @@ use crate::commands::is_option;
 use crate::number::{integer, parse_i64};
 use crate::value::EncodingLimits;
 use crate::value::stream::{ConsumerNumber, Entries, Entry, Group, Pending, Stream, StreamId};
-use crate::{Command, Context};
+use crate::{CommandSpec, Context};
 use alloc::vec::Vec;
 use bytes::BytesMut;
 use kevy_proto::command::{Flags, Keys, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xread",
         arity: -4,
         flags: Flags::READONLY
@@ -27,10 +27,11 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "5.0.0",
         complexity: "O(log N + M) per stream, for M of N entries",
         summary: "Reads what follows given IDs in streams, and can wait for it.",
+        syntax: "[COUNT=#count] [BLOCK=#milliseconds] STREAMS=(@key+ id+)",
         run: xread,
         ..in_group("stream")
     },
-    Command {
+    CommandSpec {
         name: "xreadgroup",
         arity: -7,
         flags: Flags::WRITE.with(Flags::BLOCKING).with(Flags::MOVABLEKEYS),
@@ -38,6 +39,7 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "5.0.0",
         complexity: "O(log N + M) per stream, for M of N entries",
         summary: "Delivers new or pending entries to a consumer, and can wait for them.",
+        syntax: "GROUP=(group consumer) [COUNT=#count] [BLOCK=#milliseconds] [CLAIM=#min-idle-time] [NOACK] STREAMS=(@key+ id+)",
         run: xreadgroup,
         ..in_group("stream")
     }

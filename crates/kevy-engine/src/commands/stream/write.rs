@@ -8,54 +8,60 @@ use crate::commands::is_option;
 use crate::number::integer;
 use crate::value::EncodingLimits;
 use crate::value::stream::{Entries, Keep, Stream, StreamId, Trim};
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::string::String;
 use alloc::vec::Vec;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "xadd",
         arity: -5,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1), plus the entries trimmed",
         summary: "Writes an entry at the end of a stream.",
+        syntax: "@key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count]] ('*' | id) (field value)+",
+        tips: &[Tip::RandomOutput],
         run: xadd,
         ..in_group("stream")
     }
     .of(Kind::Update),
-    Command {
+    CommandSpec {
         name: "xtrim",
         arity: -4,
         flags: Flags::WRITE,
         since: "5.0.0",
         complexity: "O(N) for N entries trimmed",
         summary: "Drops the oldest entries of a stream.",
+        syntax: "@key ((MAXLEN | MINID) ['=' | '~'] threshold [LIMIT=#count] [KEEPREF | DELREF | ACKED])",
+        tips: &[Tip::RandomOutput],
         run: xtrim,
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "xdel",
         arity: -3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(M log N) for M of N entries",
         summary: "Drops entries by their IDs.",
+        syntax: "@key id+",
         run: xdel,
         ..in_group("stream")
     }
     .of(Kind::Trim),
-    Command {
+    CommandSpec {
         name: "xsetid",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "5.0.0",
         complexity: "O(1)",
         summary: "Overwrites the last ID and the counters of a stream.",
+        syntax: "@key last-id [ENTRIESADDED=#entries-added] [MAXDELETEDID=max-deleted-id]",
         run: xsetid,
         ..in_group("stream")
     }

@@ -3,30 +3,32 @@
 use super::{check_length, is_raw};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode};
-use crate::{Command, Context, EventClasses, number};
+use crate::{CommandSpec, Context, EventClasses, number};
 use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "append",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "2.0.0",
         complexity: "O(N) amortized for N bytes written",
         summary: "Adds bytes at the end of a string.",
+        syntax: "@key value",
         run: append,
         ..in_group("string")
     }
     .of(Kind::Insert),
-    Command {
+    CommandSpec {
         name: "setrange",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.2.0",
         complexity: "O(N) amortized for N bytes written",
         summary: "Writes bytes into a string at an offset.",
+        syntax: "@key #offset value",
         run: setrange,
         ..in_group("string")
     }

@@ -1,7 +1,7 @@
 //! Strings that are set or removed only if they hold what the client expects: `SET .. IFEQ`, `DELEX`, `DELIFEQ`, `DIGEST`.
 
 use crate::commands::columns::in_group;
-use crate::{Command, Context, EventClasses};
+use crate::{CommandSpec, Context, EventClasses};
 use alloc::format;
 use alloc::string::String;
 use kevy_proto::command::{Flags, Kind};
@@ -9,36 +9,39 @@ use kevy_proto::resp::{Args, ErrorReply};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "delex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "8.4.0",
         complexity: "O(N) for N bytes of value",
         summary: "Delete a key if its value or digest is, or is not, the one given",
+        syntax: "@key [IFEQ=value | IFNE=value | IFDEQ=digest | IFDNE=digest]",
         run: delex,
         ..in_group("string")
     }
     .of(Kind::DeleteIf),
-    Command {
+    CommandSpec {
         name: "delifeq",
         arity: 3,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "9.0.0",
         complexity: "O(N) for N bytes of value",
         summary: "Delete a key if its value is the one given",
+        syntax: "@key value",
         run: delifeq,
         ..in_group("string")
     }
     .of(Kind::Delete),
-    Command {
+    CommandSpec {
         name: "digest",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "8.4.0",
         complexity: "O(N) for N bytes of value",
         summary: "Computes a checksum of a string, for conditional writes.",
+        syntax: "@key",
         run: digest,
         ..in_group("string")
     },

@@ -3,47 +3,50 @@
 use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
 use crate::commands::columns::in_group;
-use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement};
+use crate::{CommandSpec, Context, EventClasses, number};
+use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// Redis documents the same for `GETRANGE` and `SUBSTR`.
 const RANGE_COMPLEXITY: &str = "O(N) for N bytes returned";
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "get",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Reads a string.",
+        syntax: "@key",
         run: get,
         ..in_group("string")
     },
-    Command {
+    CommandSpec {
         name: "getex",
         arity: -2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Reads a string, and can change or clear its expiry.",
+        syntax: "@key [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | PERSIST]",
         run: getex,
         ..in_group("string")
     },
-    Command {
+    CommandSpec {
         name: "getdel",
         arity: 2,
         flags: Flags::WRITE.with(Flags::FAST),
         since: "6.2.0",
         complexity: "O(1)",
         summary: "Reads a string and removes its key.",
+        syntax: "@key",
         run: getdel,
         ..in_group("string")
     }
     .of(Kind::Pop),
-    Command {
+    CommandSpec {
         name: "mget",
         arity: -2,
         flags: Flags::READONLY.with(Flags::FAST),
@@ -52,38 +55,43 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "1.0.0",
         complexity: "O(N) for N keys",
         summary: "Reads several strings at once.",
+        syntax: "@key+",
+        tips: &[Tip::MultiShard],
         run: mget,
         ..in_group("string")
     }
     .of(Kind::MultiGet),
-    Command {
+    CommandSpec {
         name: "strlen",
         arity: 2,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "2.2.0",
         complexity: "O(1)",
         summary: "Counts the bytes of a string.",
+        syntax: "@key",
         run: strlen,
         ..in_group("string")
     }
     .of(Kind::Inspect),
-    Command {
+    CommandSpec {
         name: "getrange",
         arity: 4,
         flags: Flags::READONLY,
         since: "2.4.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Reads the bytes of a string between two offsets.",
+        syntax: "@key #start #end",
         run: getrange,
         ..in_group("string")
     },
-    Command {
+    CommandSpec {
         name: "substr",
         arity: 4,
         flags: Flags::READONLY,
         since: "1.0.0",
         complexity: RANGE_COMPLEXITY,
         summary: "Reads the bytes of a string between two offsets.",
+        syntax: "@key #start #end",
         run: getrange,
         ..in_group("string")
     },

@@ -4,62 +4,67 @@ use super::emit_set;
 use crate::commands::columns::in_group;
 use crate::keyspace::Expiry;
 use crate::long_double::LongDouble;
-use crate::{Command, Context, EventClasses, number};
-use kevy_proto::command::{Flags, Row};
+use crate::{CommandSpec, Context, EventClasses, number};
+use kevy_proto::command::{Flags, Spec};
 use kevy_proto::resp::{Args, ErrorReply};
 
 /// What all commands of this file may do.
 const FLAGS: Flags = Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST);
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Row {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    Spec {
         name: "incr",
         arity: 2,
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Adds 1 to a counter.",
+        syntax: "@key",
         run: incr,
         ..in_group("string")
     },
-    Row {
+    Spec {
         name: "decr",
         arity: 2,
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Subtracts 1 from a counter.",
+        syntax: "@key",
         run: decr,
         ..in_group("string")
     },
-    Row {
+    Spec {
         name: "incrby",
         arity: 3,
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Adds an integer to a counter.",
+        syntax: "@key #increment",
         run: incrby,
         ..in_group("string")
     },
-    Row {
+    Spec {
         name: "decrby",
         arity: 3,
         flags: FLAGS,
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Subtracts an integer from a counter.",
+        syntax: "@key #decrement",
         run: decrby,
         ..in_group("string")
     },
-    Row {
+    Spec {
         name: "incrbyfloat",
         arity: 3,
         flags: FLAGS,
         since: "2.6.0",
         complexity: "O(1)",
         summary: "Adds a decimal number to a counter.",
+        syntax: "@key %increment",
         run: incrbyfloat,
         ..in_group("string")
     },

@@ -6,8 +6,8 @@ use super::{emit_set, is_past};
 use crate::commands::columns::in_group;
 use crate::keyspace::{Expiry, ExpiryMode, KeyAccess};
 use crate::number::parse_i64;
-use crate::{Command, Context, Effects, EventClasses};
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement};
+use crate::{CommandSpec, Context, Effects, EventClasses};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Now;
 
@@ -19,62 +19,67 @@ const KEYS_AND_VALUES: Keys = Keys::Range {
 };
 
 /// The commands of this file.
-pub(in crate::commands) const COMMANDS: &[Command] = &[
-    Command {
+pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "set",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Writes a string, optionally with a condition and an expiry.",
+        syntax: "@key value [NX | XX | IFEQ=value | IFNE=value | IFDEQ=digest | IFDNE=digest] [GET] [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | KEEPTTL]",
         run: set,
         ..in_group("string")
     }
     .of(Kind::Set),
-    Command {
+    CommandSpec {
         name: "setnx",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Writes a string unless the key is taken.",
+        syntax: "@key value",
         run: setnx,
         ..in_group("string")
     }
     .of(Kind::Create),
-    Command {
+    CommandSpec {
         name: "setex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.0.0",
         complexity: "O(1)",
         summary: "Writes a string that lives for a number of seconds.",
+        syntax: "@key #seconds value",
         run: setex,
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    Command {
+    CommandSpec {
         name: "psetex",
         arity: 4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
         since: "2.6.0",
         complexity: "O(1)",
         summary: "Writes a string that lives for a number of milliseconds.",
+        syntax: "@key #milliseconds value",
         run: psetex,
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    Command {
+    CommandSpec {
         name: "getset",
         arity: 3,
         flags: Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST),
         since: "1.0.0",
         complexity: "O(1)",
         summary: "Writes a string and replies with the one it replaces.",
+        syntax: "@key value",
         run: getset,
         ..in_group("string")
     },
-    Command {
+    CommandSpec {
         name: "mset",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -83,11 +88,13 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "1.0.1",
         complexity: "O(N) for N keys",
         summary: "Writes several strings at once.",
+        syntax: "(@key value)+",
+        tips: &[Tip::MultiShard, Tip::AllSucceeded],
         run: mset,
         ..in_group("string")
     }
     .of(Kind::Overwrite),
-    Command {
+    CommandSpec {
         name: "msetnx",
         arity: -3,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -95,11 +102,12 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "1.0.1",
         complexity: "O(N) for N keys",
         summary: "Writes several strings, or none if any key is taken.",
+        syntax: "(@key value)+",
         run: msetnx,
         ..in_group("string")
     }
     .of(Kind::Create),
-    Command {
+    CommandSpec {
         name: "msetex",
         arity: -4,
         flags: Flags::WRITE.with(Flags::DENYOOM),
@@ -107,6 +115,8 @@ pub(in crate::commands) const COMMANDS: &[Command] = &[
         since: "8.4.0",
         complexity: "O(N) for N keys",
         summary: "Set multiple keys to multiple values, with one condition and one expiration",
+        syntax: "#numkeys (@key value)+ [NX | XX] [EX=#seconds | PX=#milliseconds | EXAT=^unix-time-seconds | PXAT=^unix-time-milliseconds | KEEPTTL]",
+        tips: &[Tip::MultiShard, Tip::AllSucceeded],
         run: msetex,
         ..in_group("string")
     }

@@ -3,7 +3,7 @@
 mod psync;
 mod stream;
 
-use super::{Answered, NodeCommand, Outcome, ROW, integer, is, ok, text};
+use super::{Answered, NodeSpec, Outcome, ROW, integer, is, ok, text};
 use crate::base::Door;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
@@ -24,18 +24,19 @@ const NO_COPY: ErrorReply =
     ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "replconf",
         arity: -1,
         flags: super::ADMIN.with(Flags::ALLOW_BUSY),
         group: "server",
         since: "3.0.0",
         summary: "Says what SYNC or PSYNC is to send.",
+        syntax: "[option value]+",
         run: configure,
         ..ROW
     },
-    NodeCommand {
+    NodeSpec {
         name: "sync",
         arity: 1,
         flags: Flags::ADMIN
@@ -49,7 +50,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..ROW
     }
     .of(Kind::Exclusive),
-    NodeCommand {
+    NodeSpec {
         name: "psync",
         arity: -3,
         flags: Flags::ADMIN
@@ -60,6 +61,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         since: "2.8.0",
         complexity: "O(N) for a server with N keys",
         summary: "Lets a Redis or a Valkey follow this server.",
+        syntax: "replicationid #offset",
         run: psync::psync,
         ..ROW
     }

@@ -3,27 +3,26 @@
 use super::client_help::CLIENT_HELP;
 use super::replication::cut_links;
 use super::{
-    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, monitor, ok, text,
-    tracking,
+    ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, monitor, ok, text, tracking,
 };
 use crate::clients::{AskingRequest, ReplyMode, Session};
 use crate::exec::control::query::{Answer, ClientFilter, Finish, Query};
 use crate::replication::Side;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const PLAIN: Flags = ALWAYS.with(Flags::NOSCRIPT);
 const ADMIN: Flags = PLAIN.with(Flags::ADMIN);
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "client",
     since: "2.4.0",
     summary: "Inspects and controls connections.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "id",
             arity: 2,
             flags: PLAIN,
@@ -31,43 +30,48 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: id,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "info",
             arity: 2,
             flags: PLAIN,
             summary: "Describes this connection.",
+            tips: &[Tip::RandomOutput],
             run: info,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "list",
             arity: -2,
             flags: ADMIN,
             summary: "Describes connections, one on each line.",
+            syntax: "[TYPE=(NORMAL | MASTER | REPLICA | PUBSUB)] [ID=#client-id]+",
+            tips: &[Tip::RandomOutput],
             run: list,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "kill",
             arity: -3,
             flags: ADMIN,
             since: "2.4.0",
             complexity: "O(N) for N clients",
             summary: "Closes connections.",
+            syntax: "(ip:port | ([ID=#client-id] | [TYPE=(NORMAL | MASTER | SLAVE | REPLICA | PUBSUB)] | [USER=username] | [ADDR=ip:port] | [LADDR=ip:port] | [SKIPME=(YES | NO)] | [MAXAGE=#maxage])+)",
             run: kill,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "unblock",
             arity: -3,
             flags: ADMIN,
             since: "5.0.0",
             complexity: "O(N) for N clients",
             summary: "Ends another connection's blocking command.",
+            syntax: "#client-id [TIMEOUT | ERROR]",
             run: super::blocking::unblock,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "getname",
             arity: 2,
             flags: PLAIN,
@@ -75,58 +79,66 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: get_name,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "setname",
             arity: 3,
             flags: PLAIN,
             summary: "Names the connection.",
+            syntax: "connection-name",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: set_name_command,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "setinfo",
             arity: 4,
             flags: PLAIN,
             since: "7.2.0",
             summary: "Names the client's library.",
+            syntax: "(LIB-NAME=libname | LIB-VER=libver)",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: set_info,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "capa",
             arity: -3,
             flags: PLAIN,
             since: "8.0.0",
             summary: "Declares capabilities of the client; none changes what kevy replies.",
+            syntax: "capability+",
             run: |_, session, _, reply| ok(session, reply),
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "reply",
             arity: 3,
             flags: PLAIN,
             summary: "Says whether replies are wanted.",
+            syntax: "(ON | OFF | SKIP)",
             run: reply_mode,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "no-evict",
             arity: 3,
             flags: ADMIN,
             summary: "Keeps the client from being evicted.",
+            syntax: "(ON | OFF)",
             run: no_evict,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "no-touch",
             arity: 3,
             flags: PLAIN,
             since: "7.2.0",
             summary: "Keeps its reads from refreshing keys.",
+            syntax: "(ON | OFF)",
             run: no_touch,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "getredir",
             arity: 2,
             flags: PLAIN,
@@ -135,25 +147,27 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: tracking::get_redirection,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "tracking",
             arity: -3,
             flags: PLAIN,
             since: "6.0.0",
             summary: "Turns invalidation messages on or off.",
+            syntax: "(ON | OFF) [REDIRECT=#client-id] [PREFIX=prefix]++ [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
             run: tracking::tracking,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "caching",
             arity: 3,
             flags: PLAIN,
             since: "6.0.0",
             summary: "Decides whether the next read is tracked, under OPTIN or OPTOUT.",
+            syntax: "(YES | NO)",
             run: tracking::caching,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "trackinginfo",
             arity: 2,
             flags: PLAIN,
@@ -162,16 +176,17 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: tracking::tracking_info,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "pause",
             arity: -3,
             flags: ADMIN,
             since: "3.0.0",
             summary: "Holds writes, or all commands, for some milliseconds.",
+            syntax: "#timeout [WRITE | ALL]",
             run: monitor::pause,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "unpause",
             arity: 2,
             flags: ADMIN,
@@ -180,7 +195,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: monitor::unpause,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             run: |_, session, _, reply| help(session, reply, CLIENT_HELP),
             ..HELP
         },

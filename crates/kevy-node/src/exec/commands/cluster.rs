@@ -2,13 +2,13 @@
 
 mod topology;
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help, integer, ok, text};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help, integer, ok, text};
 use crate::base::Door;
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::slot::{SLOTS, slot_of};
 use topology::{info, my_id, my_shard_id, nodes, replicas, shards, slots};
@@ -17,13 +17,8 @@ const STALE: Flags = Flags::STALE;
 const ADMIN: Flags = Flags::STALE.with(Flags::ADMIN);
 const CHANGES: Flags = ADMIN.with(Flags::NO_ASYNC_LOADING);
 
-const fn sub(
-    name: &'static str,
-    arity: i32,
-    run: super::Run,
-    summary: &'static str,
-) -> NodeCommand {
-    NodeCommand {
+const fn sub(name: &'static str, arity: i32, run: super::Run, summary: &'static str) -> NodeSpec {
+    NodeSpec {
         name,
         arity,
         flags: STALE,
@@ -35,9 +30,9 @@ const fn sub(
     }
 }
 
-const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeCommand {
+const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeSpec {
     let summary = "Refused: the shards of a process are its cluster, by design.";
-    NodeCommand {
+    NodeSpec {
         name,
         arity,
         flags,
@@ -50,8 +45,8 @@ const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeCommand {
 }
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "cluster",
         group: "cluster",
         since: "3.0.0",
@@ -59,7 +54,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         subcommands: SUBCOMMANDS,
         ..ROW
     },
-    NodeCommand {
+    NodeSpec {
         name: "readonly",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
@@ -69,7 +64,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: |shard, session, _, reply| set_read_only(shard, session, reply, true),
         ..ROW
     }.of(Kind::Connection),
-    NodeCommand {
+    NodeSpec {
         name: "readwrite",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
@@ -79,7 +74,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: |shard, session, _, reply| set_read_only(shard, session, reply, false),
         ..ROW
     }.of(Kind::Connection),
-    NodeCommand {
+    NodeSpec {
         name: "asking",
         arity: 1,
         flags: Flags::FAST,
@@ -91,21 +86,23 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     }.of(Kind::Connection),
 ];
 
-const SUBCOMMANDS: &[NodeCommand] = &[
+const SUBCOMMANDS: &[NodeSpec] = &[
     sub(
         "slots",
         2,
         slots,
         "Returns the slot ranges and who serves them.",
-    ),
+    )
+    .tips(&[Tip::RandomOutput]),
     sub(
         "shards",
         2,
         shards,
         "Returns the shards, their slots and nodes.",
-    ),
-    sub("nodes", 2, nodes, "Returns the nodes, a line each."),
-    sub("info", 2, info, "Returns the state of the cluster."),
+    )
+    .tips(&[Tip::RandomOutput]),
+    sub("nodes", 2, nodes, "Returns the nodes, a line each.").tips(&[Tip::RandomOutput]),
+    sub("info", 2, info, "Returns the state of the cluster.").tips(&[Tip::RandomOutput]),
     sub(
         "myid",
         2,
@@ -117,33 +114,41 @@ const SUBCOMMANDS: &[NodeCommand] = &[
         2,
         my_shard_id,
         "Returns the id of this node's shard.",
-    ),
+    )
+    .tips(&[Tip::RandomOutput]),
     sub(
         "links",
         2,
         links,
         "Returns the links to other nodes: none, they are threads.",
-    ),
+    )
+    .tips(&[Tip::RandomOutput]),
     sub(
         "keyslot",
         3,
         key_slot,
         "Computes which slot a key belongs to.",
-    ),
+    )
+    .syntax("key"),
     sub(
         "countkeysinslot",
         3,
         count_keys_in_slot,
         "Counts the keys of a slot.",
-    ),
+    )
+    .syntax("#slot"),
     sub(
         "getkeysinslot",
         4,
         get_keys_in_slot,
         "Returns keys of a slot.",
-    ),
-    NodeCommand {
+    )
+    .syntax("#slot #count")
+    .tips(&[Tip::RandomOutput]),
+    NodeSpec {
         flags: ADMIN,
+        syntax: "node-id",
+        tips: &[Tip::RandomOutput],
         ..sub(
             "count-failure-reports",
             3,
@@ -151,15 +156,19 @@ const SUBCOMMANDS: &[NodeCommand] = &[
             "Always 0: threads of a process fail together.",
         )
     },
-    NodeCommand {
+    NodeSpec {
         flags: ADMIN,
+        syntax: "node-id",
+        tips: &[Tip::RandomOutput],
         ..sub("replicas", 3, replicas, "Returns the replicas of a node.")
     },
-    NodeCommand {
+    NodeSpec {
         flags: ADMIN,
+        syntax: "node-id",
+        tips: &[Tip::RandomOutput],
         ..sub("slaves", 3, replicas, "Returns the replicas of a node.")
     },
-    NodeCommand {
+    NodeSpec {
         flags: ALWAYS,
         ..sub(
             "help",
@@ -168,20 +177,21 @@ const SUBCOMMANDS: &[NodeCommand] = &[
             "Lists the subcommands.",
         )
     },
-    refused("addslots", -3, CHANGES),
-    refused("addslotsrange", -4, CHANGES),
-    refused("bumpepoch", 2, CHANGES),
-    refused("delslots", -3, CHANGES),
-    refused("delslotsrange", -4, CHANGES),
-    refused("failover", -2, CHANGES),
+    refused("addslots", -3, CHANGES).syntax("#slot+"),
+    refused("addslotsrange", -4, CHANGES).syntax("(#start-slot #end-slot)+"),
+    refused("bumpepoch", 2, CHANGES).tips(&[Tip::RandomOutput]),
+    refused("delslots", -3, CHANGES).syntax("#slot+"),
+    refused("delslotsrange", -4, CHANGES).syntax("(#start-slot #end-slot)+"),
+    refused("failover", -2, CHANGES).syntax("[FORCE | TAKEOVER]"),
     refused("flushslots", 2, CHANGES),
-    refused("forget", 3, CHANGES),
-    refused("meet", -4, CHANGES),
-    refused("replicate", 3, CHANGES),
-    refused("reset", -2, ADMIN.with(Flags::NOSCRIPT)),
+    refused("forget", 3, CHANGES).syntax("node-id"),
+    refused("meet", -4, CHANGES).syntax("ip #port [#cluster-bus-port]"),
+    refused("replicate", 3, CHANGES).syntax("node-id"),
+    refused("reset", -2, ADMIN.with(Flags::NOSCRIPT)).syntax("[HARD | SOFT]"),
     refused("saveconfig", 2, CHANGES),
-    refused("set-config-epoch", 3, CHANGES),
-    refused("setslot", -4, CHANGES),
+    refused("set-config-epoch", 3, CHANGES).syntax("#config-epoch"),
+    refused("setslot", -4, CHANGES)
+        .syntax("#slot (IMPORTING=node-id | MIGRATING=node-id | NODE=node-id | STABLE)"),
 ];
 
 const DISABLED: ErrorReply = ErrorReply::text("ERR This instance has cluster support disabled");

@@ -2,18 +2,17 @@
 
 use super::command_tags::{Uses, categories, uses, uses_of};
 use super::{
-    ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, command_arguments, command_tips, help, is,
-    text,
+    ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, command_arguments, command_tips, help, is, text,
 };
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Handler, Named};
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::{Flags, Keys, Kind};
+use kevy_proto::command::{Flags, Keys, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "command",
     arity: -1,
     flags: ALWAYS,
@@ -21,9 +20,10 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
     since: "2.8.13",
     complexity: "O(N) for N commands",
     summary: "Describes the commands that kevy has.",
+    tips: &[Tip::RandomOrder],
     run: all,
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "count",
             arity: 2,
             flags: ALWAYS,
@@ -32,52 +32,60 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             run: count,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "info",
             arity: -2,
             flags: ALWAYS,
             group: "server",
             summary: "Describes some commands, or all.",
+            syntax: "[command-name]+",
+            tips: &[Tip::RandomOrder],
             run: info,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "docs",
             arity: -2,
             flags: ALWAYS,
             group: "server",
             summary: "Documents some commands, or all.",
+            syntax: "[command-name]+",
+            tips: &[Tip::RandomOrder],
             run: docs,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "list",
             arity: -2,
             flags: ALWAYS,
             group: "server",
             summary: "Names the commands.",
+            syntax: "[FILTERBY=(MODULE=module-name | ACLCAT=category | PATTERN=~pattern)]",
+            tips: &[Tip::RandomOrder],
             run: list,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "getkeys",
             arity: -4,
             flags: ALWAYS,
             group: "server",
             summary: "Finds the keys of a command.",
+            syntax: "command arg+",
             run: get_keys,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "getkeysandflags",
             arity: -4,
             flags: ALWAYS,
             group: "server",
             summary: "Finds the keys of a command and how it uses them.",
+            syntax: "command arg+",
             run: get_keys_and_flags,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             group: "server",
             run: |_, session, _, reply| help(session, reply, COMMAND_HELP),
             ..HELP
@@ -201,7 +209,7 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     categories
         .iter()
         .for_each(|category| reply.simple(category));
-    let tips = command_tips::of(named.full_name, &shard.env);
+    let tips = command_tips::of(named, &shard.env);
     reply.set(tips.len());
     tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
     describe_keys(&columns, reply);
@@ -346,7 +354,7 @@ fn document(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     ];
     let container = !named.subcommands.is_empty();
     reply.bulk(named.full_name.as_bytes());
-    let arguments = command_arguments::of(named.full_name);
+    let arguments = command_arguments::of(named);
     reply.map(texts.len() + usize::from(container) + usize::from(!arguments.is_empty()));
     for (name, value) in texts {
         reply.bulk(name.as_bytes());

@@ -1,4 +1,4 @@
-//! The arguments in `COMMAND DOCS`, of which redis-cli makes its hints. `syntax.txt` has a line `name ...: syntax` for them:
+//! The arguments in `COMMAND DOCS`, of which redis-cli makes its hints. The `syntax` of a command has this notation:
 //!
 //! ```text
 //! name  @key  #integer  %double  ~pattern  ^unix-time     a value of that type
@@ -8,9 +8,9 @@
 //! a+  a++                                                 repeated, with its token only once or each time
 //! ```
 
+use crate::exec::parse::command_table::Named;
 use kevy_proto::resp::Encoder;
 
-const SYNTAX: &str = include_str!("syntax.txt");
 const TYPES: [(char, &str); 5] = [
     ('@', "key"),
     ('#', "integer"),
@@ -29,12 +29,10 @@ pub(super) struct Argument {
     parts: Vec<Self>,
 }
 
-/// The arguments of the command with this full name.
-pub(super) fn of(name: &str) -> Vec<Argument> {
-    let mut lines = SYNTAX.lines().filter_map(|line| line.split_once(": "));
-    let line = lines.find(|(names, _)| names.split(' ').any(|own| own == name));
-    line.map(|(_, mut syntax)| sequence(&mut syntax))
-        .unwrap_or_default()
+/// The arguments of a command.
+pub(super) fn of(named: &Named) -> Vec<Argument> {
+    let (mut syntax, _) = named.usage();
+    sequence(&mut syntax)
 }
 
 fn eat(rest: &mut &'static str, sign: char) -> bool {
@@ -180,7 +178,7 @@ mod tests {
                 Handler::Engine(row) => row.arity,
                 Handler::Node(row) => row.arity,
             };
-            let arguments: usize = of(named.full_name).iter().map(fewest_words).sum();
+            let arguments: usize = of(named).iter().map(fewest_words).sum();
             if named.full_name.split('|').count() + arguments != arity.unsigned_abs() as usize {
                 differing.push(named.full_name);
             }
@@ -190,16 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn every_line_is_read_to_its_end_and_names_commands() {
-        let table = CommandTable::new();
-        for (names, mut syntax) in SYNTAX.lines().map(|line| line.split_once(": ").unwrap()) {
-            assert!(
-                !sequence(&mut syntax).is_empty() && syntax.is_empty(),
-                "{names}"
-            );
-            for name in names.split(' ') {
-                assert!(table.position_of_full_name(name).is_some(), "{name}");
-            }
+    fn the_syntax_of_every_command_is_parsed_to_its_end() {
+        for named in CommandTable::new().all() {
+            let (mut syntax, _) = named.usage();
+            sequence(&mut syntax);
+            assert_eq!(syntax, "", "{}", named.full_name);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! `CONFIG ...`: the settings in force, over the same table that reads `kevy.toml`.
 
-use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::base::Env;
 use crate::clients::{Session, State};
 use crate::exec::control::query::{Answer, Finish, Query};
@@ -9,59 +9,64 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::internal::Settings;
 use kevy_config::live::failed;
-use kevy_proto::command::Kind;
+use kevy_proto::command::{Kind, Tip};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "config",
     group: "server",
     since: "2.0.0",
     summary: "Reads and changes settings.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "get",
             arity: -3,
             flags: ADMIN,
             group: "server",
             since: "2.0.0",
             summary: "Returns settings.",
+            syntax: "parameter+",
             run: get,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "set",
             arity: -4,
             flags: ADMIN,
             group: "server",
             since: "2.0.0",
             summary: "Changes settings while the server runs.",
+            syntax: "(parameter value)+",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: set,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "rewrite",
             arity: 2,
             flags: ADMIN,
             group: "server",
             since: "2.8.0",
             summary: "Saves the present settings in the file that the server started with.",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: rewrite,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "resetstat",
             arity: 2,
             flags: ADMIN,
             group: "server",
             since: "2.0.0",
             summary: "Sets counters back to zero.",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: reset_stat,
             ..ROW
         }
         .of(Kind::Exclusive),
-        NodeCommand {
+        NodeSpec {
             group: "server",
             run: |_, session, _, reply| help(session, reply, CONFIG_HELP),
             ..HELP

@@ -1,12 +1,12 @@
 //! Commands about the connection itself.
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, client, is, ok, pubsub, text};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, client, is, ok, pubsub, text};
 use crate::clients::{Client, ReplyMode, Selection, Session};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::database_below;
 use kevy_proto::REDIS_VERSION;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 
 const NO_AUTH: Flags = ALWAYS
@@ -16,39 +16,43 @@ const NO_AUTH: Flags = ALWAYS
     .with(Flags::ALLOW_BUSY);
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "ping",
         arity: -1,
         flags: Flags::FAST,
         summary: "Replies PONG, or its argument.",
+        syntax: "[message]",
+        tips: &[Tip::AllShards, Tip::AllSucceeded],
         run: ping,
         ..ROW
     }
     .of(Kind::Stateless)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "echo",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
         summary: "Replies with its argument.",
+        syntax: "message",
         run: echo,
         ..ROW
     }
     .of(Kind::Stateless)
     .with(Flags::SENTINEL),
-    NodeCommand {
+    NodeSpec {
         name: "hello",
         arity: -1,
         flags: NO_AUTH,
         since: "6.0.0",
         summary: "Handshakes with the server and sets the protocol version.",
+        syntax: "[#protover [AUTH=(username password)] [SETNAME=clientname]]",
         run: hello,
         ..ROW
     }
     .with(Flags::SENTINEL),
-    NodeCommand {
+    NodeSpec {
         name: "quit",
         arity: -1,
         flags: NO_AUTH,
@@ -59,7 +63,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     .of(Kind::Discard)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "reset",
         arity: 1,
         flags: NO_AUTH,
@@ -71,20 +75,22 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
     .of(Kind::Discard)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "select",
         arity: 2,
         flags: ALWAYS.with(Flags::FAST),
         summary: "Chooses the database for later commands.",
+        syntax: "#index",
         run: select,
         ..ROW
     }
     .of(Kind::Select),
-    NodeCommand {
+    NodeSpec {
         name: "auth",
         arity: -2,
         flags: NO_AUTH,
         summary: "Answers as a Redis without a password does; kevy has no authentication.",
+        syntax: "[username] password",
         run: auth,
         ..ROW
     }

@@ -1,6 +1,6 @@
 //! `DEBUG`: what test suites of clients need of it. What names a key is the engine's.
 
-use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, integer, is, ok};
+use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, ok};
 use crate::clients::Session;
 use crate::exec::control::observation::Observation;
 use crate::exec::control::query::{Answer, Finish, Query};
@@ -19,7 +19,7 @@ const MAX_POPULATION: u64 = 100_000_000;
 const LONGEST_TEXT_BYTES: u64 = 64 << 20;
 
 /// What commands that read all keys back have in common: they claim all keys, which an `EXEC` would hold.
-const RELOADING: NodeCommand = NodeCommand {
+const RELOADING: NodeSpec = NodeSpec {
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
         .with(Flags::STALE)
@@ -30,91 +30,99 @@ const RELOADING: NodeCommand = NodeCommand {
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "debug",
     flags: ADMIN,
     group: "server",
     summary: "Helps with testing and troubleshooting.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "set-active-expire",
             arity: 3,
             flags: ADMIN,
             group: "server",
             summary: "Turns the removal of expired keys nobody asks for on or off.",
+            syntax: "#enabled",
             run: set_active_expire,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "sleep",
             arity: 3,
             flags: ADMIN,
             group: "server",
             summary: "Stops the server for a while.",
+            syntax: "%seconds",
             run: sleep,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "populate",
             arity: -3,
             flags: ADMIN,
             group: "server",
             summary: "Creates many string keys.",
+            syntax: "#count [prefix [#size]]",
             run: populate,
             ..ROW
         }
         .of(Kind::Exclusive),
-        NodeCommand {
+        NodeSpec {
             name: "reload",
             arity: -2,
             summary: "Takes a snapshot and reads all keys back from disk.",
+            syntax: "[NOSAVE]",
             run: reload,
             ..RELOADING
         },
-        NodeCommand {
+        NodeSpec {
             name: "loadaof",
             arity: 2,
             summary: "Reads all keys back from disk.",
             run: load_log,
             ..RELOADING
         },
-        NodeCommand {
+        NodeSpec {
             name: "error",
             arity: 3,
             flags: ADMIN,
             group: "server",
             summary: "Replies with an error.",
+            syntax: "message",
             run: error,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "log",
             arity: 3,
             flags: ADMIN,
             group: "server",
             summary: "Writes a message to the log.",
+            syntax: "message",
             run: log,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "protocol",
             arity: 3,
             flags: ADMIN,
             group: "server",
             summary: "Replies with a value of the given type.",
+            syntax: "type",
             run: protocol,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "stringmatch-len",
             arity: 4,
             flags: ADMIN,
             group: "server",
             summary: "Matches a pattern against a long string.",
+            syntax: "#length ~pattern",
             run: match_long,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             group: "server",
             run: |_, session, _, reply| help(session, reply, DEBUG_HELP),
             ..HELP

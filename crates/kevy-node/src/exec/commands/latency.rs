@@ -3,7 +3,7 @@
 mod graph;
 mod report;
 
-use super::{ADMIN, Answered, HELP, NodeCommand, Outcome, ROW, help, observed};
+use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, observed};
 use crate::clients::Session;
 use crate::exec::control::observation::{Observation, Observed};
 use crate::exec::control::query::{Finish, Query};
@@ -11,17 +11,18 @@ use crate::exec::parse::command_table::CommandTable;
 use crate::metrics::{Histogram, Histograms, Latencies};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::BTreeSet;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "latency",
     group: "server",
     since: "2.8.13",
     summary: "Inspects recorded delays.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "latest",
             arity: 2,
             flags: ADMIN,
@@ -29,10 +30,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.8.13",
             complexity: "O(1)",
             summary: "Shows the newest and the longest delay of each kind.",
+            tips: &[Tip::RandomOutput, Tip::AllNodes, Tip::SpecialResponse],
             run: latest,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "history",
             arity: 3,
             flags: ADMIN,
@@ -40,10 +42,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.8.13",
             complexity: "O(1)",
             summary: "Lists the recorded delays of one kind.",
+            syntax: "event",
+            tips: &[Tip::RandomOutput, Tip::AllNodes, Tip::SpecialResponse],
             run: history,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "graph",
             arity: 3,
             flags: ADMIN,
@@ -51,10 +55,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.8.13",
             complexity: "O(1)",
             summary: "Draws the delays of one kind as text.",
+            syntax: "event",
+            tips: &[Tip::RandomOutput, Tip::AllNodes, Tip::SpecialResponse],
             run: graph,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "doctor",
             arity: 2,
             flags: ADMIN,
@@ -62,10 +68,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.8.13",
             complexity: "O(1)",
             summary: "Sums the recorded delays up in words.",
+            tips: &[Tip::RandomOutput, Tip::AllNodes, Tip::SpecialResponse],
             run: doctor,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "histogram",
             arity: -2,
             flags: ADMIN,
@@ -73,10 +80,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "7.0.0",
             complexity: "O(N) for N commands",
             summary: "Counts calls of commands by how long they took.",
+            syntax: "[command]+",
+            tips: &[Tip::RandomOutput, Tip::AllNodes, Tip::SpecialResponse],
             run: histogram,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "reset",
             arity: -2,
             flags: ADMIN,
@@ -84,10 +93,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.8.13",
             complexity: "O(1)",
             summary: "Forgets recorded delays.",
+            syntax: "[event]+",
+            tips: &[Tip::AllNodes, Tip::Sum],
             run: reset,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             group: "server",
             since: "2.8.13",
             run: |_, session, _, reply| help(session, reply, LATENCY_HELP),

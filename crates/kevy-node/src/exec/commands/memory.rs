@@ -1,62 +1,67 @@
 //! `MEMORY`, but for `MEMORY USAGE`, which is the engine's.
 
 use super::info::Total;
-use super::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use super::{Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::clients::Session;
 use crate::exec::control::query::{Finish, Query};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, Encoder};
 use std::collections::BTreeMap;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "memory",
     group: "server",
     since: "4.0.0",
     summary: "Inspects memory use.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "stats",
             arity: 2,
             group: "server",
             since: "4.0.0",
             complexity: "O(1)",
             summary: "Breaks memory use down into figures.",
+            tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
             run: stats,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "doctor",
             arity: 2,
             group: "server",
             since: "4.0.0",
             complexity: "O(1)",
             summary: "Compares present memory use with its peak, in words.",
+            tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
             run: doctor,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "purge",
             arity: 2,
             group: "server",
             since: "4.0.0",
             complexity: "Grows with the memory in use",
             summary: "Gives free memory back to the operating system.",
+            tips: &[Tip::AllShards, Tip::AllSucceeded],
             run: purge,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "malloc-stats",
             arity: 2,
             group: "server",
             since: "4.0.0",
             complexity: "Grows with the memory in use",
             summary: "Exists for compatibility; see MEMORY STATS.",
+            tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
             run: malloc_stats,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             group: "server",
             since: "4.0.0",
             run: |_, session, _, reply| help(session, reply, MEMORY_HELP),

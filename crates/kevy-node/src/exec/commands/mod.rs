@@ -39,8 +39,9 @@ use crate::clients::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::integer;
-use kevy_proto::command::{Flags, Keys, Placement, Row};
+use kevy_proto::command::{Flags, Keys, Placement, Row, Spec};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
+use std::sync::LazyLock;
 
 /// What came of a command of the node.
 #[derive(Debug)]
@@ -64,8 +65,18 @@ pub type Run = fn(&mut Shard, &mut Session, Args<'_>, &mut BytesMut) -> Answered
 /// A command of the node: row and function together.
 pub type NodeCommand = Row<Run>;
 
+/// A command of the node as its file declares it.
+pub(crate) type NodeSpec = Spec<Run>;
+
 /// Every command of the node, family by family.
 pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
+    static ROWS: LazyLock<Vec<&[NodeCommand]>> =
+        LazyLock::new(|| specs().map(Spec::leak_rows).collect());
+    ROWS.iter().copied()
+}
+
+/// The declarations from which [`families`] is derived. A new file of commands is added here.
+pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
     [
         connection::COMMANDS,
         backup::COMMANDS,
@@ -92,7 +103,7 @@ pub fn families() -> impl Iterator<Item = &'static [NodeCommand]> {
 
 /// What most rows of the node have in common; also right for containers, whose own function is only reached without a
 /// subcommand.
-pub(crate) const ROW: NodeCommand = NodeCommand {
+pub(crate) const ROW: NodeSpec = NodeSpec {
     name: "",
     arity: -2,
     flags: Flags::NONE,
@@ -102,12 +113,14 @@ pub(crate) const ROW: NodeCommand = NodeCommand {
     since: "1.0.0",
     complexity: "O(1)",
     summary: "",
+    syntax: "",
+    tips: &[],
     run: without_subcommand,
     subcommands: &[],
 };
 
 /// What the `HELP` rows of containers have in common.
-pub(crate) const HELP: NodeCommand = NodeCommand {
+pub(crate) const HELP: NodeSpec = NodeSpec {
     name: "help",
     arity: 2,
     flags: ALWAYS,

@@ -1,6 +1,6 @@
 //! `MONITOR`, `CLIENT PAUSE` and `CLIENT UNPAUSE`.
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
 use crate::clients::{PauseMode, Session};
 use crate::exec::control::query::{Finish, Query};
 use crate::exec::parse::command_table::Found;
@@ -12,7 +12,7 @@ use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
 /// The commands of this file.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "monitor",
     arity: 1,
     flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN),

@@ -1,6 +1,6 @@
 //! Commands about what is on disk.
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, is};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
 use crate::clients::Session;
 use crate::durability::{FileRead, SaveKind};
 use crate::exec::control::ControlRequest;
@@ -9,10 +9,10 @@ use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_log::PIECE_BYTES;
 use kevy_log::history::Name;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
-const SAVING: NodeCommand = NodeCommand {
+const SAVING: NodeSpec = NodeSpec {
     arity: 1,
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
@@ -24,14 +24,14 @@ const SAVING: NodeCommand = NodeCommand {
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "save",
         summary: "Writes a snapshot, or without a log the RDB file, and replies once it is complete; others are served meanwhile.",
         run: save,
         ..SAVING
     },
-    NodeCommand {
+    NodeSpec {
         name: "bgsave",
         arity: -1,
         flags: Flags::ADMIN
@@ -39,10 +39,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
             .with(Flags::NO_ASYNC_LOADING),
         complexity: "O(1)",
         summary: "Begins a snapshot, or without a log the RDB file.",
+        syntax: "[SCHEDULE]",
         run: background_save,
         ..SAVING
     },
-    NodeCommand {
+    NodeSpec {
         name: "bgrewriteaof",
         flags: Flags::ADMIN
             .with(Flags::NOSCRIPT)
@@ -52,16 +53,17 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: rewrite,
         ..SAVING
     },
-    NodeCommand {
+    NodeSpec {
         name: "lastsave",
         flags: ALWAYS.with(Flags::FAST),
         complexity: "O(1)",
         summary: "Returns when the last snapshot was complete, in Unix seconds.",
+        tips: &[Tip::RandomOutput],
         run: last_save,
         ..SAVING
     }
     .of(Kind::Status),
-    NodeCommand {
+    NodeSpec {
         name: "backup.head",
         flags: SAVING.flags.with(Flags::STALE),
         complexity: "O(1)",
@@ -69,12 +71,13 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: |shard, session, _, _| ask_for_bytes(shard, session, ControlRequest::Head),
         ..SAVING
     },
-    NodeCommand {
+    NodeSpec {
         name: "backup.read",
         arity: 4,
         flags: SAVING.flags.with(Flags::STALE),
         complexity: "O(N) for N bytes",
         summary: "An internal command with which `kevy backup --follow` reads a piece of a snapshot or a segment.",
+        syntax: "name #offset #length",
         run: read_file,
         ..SAVING
     },

@@ -3,7 +3,7 @@
 //! The rows of `SSUBSCRIBE`, `SUNSUBSCRIBE` and `SPUBLISH` name no keys, unlike Redis's: their channels reach the whole
 //! process from any port, so they are never redirected.
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, help};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help};
 use crate::clients::{ReplyMode, Session, Topic};
 use crate::shard::Shard;
 use bytes::{Bytes, BytesMut};
@@ -13,7 +13,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const FLAGS: Flags = ALWAYS.with(Flags::PUBSUB);
 
-const SUBSCRIBING: NodeCommand = NodeCommand {
+const SUBSCRIBING: NodeSpec = NodeSpec {
     arity: -2,
     flags: FLAGS.with(Flags::NOSCRIPT),
     group: "pubsub",
@@ -22,19 +22,19 @@ const SUBSCRIBING: NodeCommand = NodeCommand {
     ..ROW
 };
 
-const UNSUBSCRIBING: NodeCommand = NodeCommand {
+const UNSUBSCRIBING: NodeSpec = NodeSpec {
     arity: -1,
     ..SUBSCRIBING
 };
 
-const PUBLISHING: NodeCommand = NodeCommand {
+const PUBLISHING: NodeSpec = NodeSpec {
     arity: 3,
     flags: FLAGS.with(Flags::FAST).with(Flags::MAY_REPLICATE),
     complexity: "O(N+M), N the subscribers of the channel, M the patterns",
     ..SUBSCRIBING
 };
 
-const ASKING: NodeCommand = NodeCommand {
+const ASKING: NodeSpec = NodeSpec {
     flags: FLAGS,
     since: "2.8.0",
     complexity: "O(N)",
@@ -42,129 +42,141 @@ const ASKING: NodeCommand = NodeCommand {
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "subscribe",
         summary: "Starts to receive from channels.",
+        syntax: "channel+",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &CHANNEL),
         ..SUBSCRIBING
     }
     .of(Kind::Subscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "unsubscribe",
         summary: "Leaves some channels, or all.",
+        syntax: "[channel]+",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &CHANNEL),
         ..UNSUBSCRIBING
     }
     .of(Kind::Unsubscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "psubscribe",
         summary: "Starts to receive from channels whose names fit globs.",
+        syntax: "~pattern+",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &PATTERN),
         ..SUBSCRIBING
     }
     .of(Kind::Subscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "punsubscribe",
         summary: "Leaves some globs, or all.",
+        syntax: "[~pattern]+",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &PATTERN),
         ..UNSUBSCRIBING
     }
     .of(Kind::Unsubscribe)
     .with(Flags::SENTINEL)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "ssubscribe",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ALL_KEYS,
         since: "7.0.0",
         summary: "As SUBSCRIBE, for shard channels.",
+        syntax: "shardchannel+",
         run: |shard, session, args, reply| subscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..SUBSCRIBING
     }
     .of(Kind::Subscribe)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "sunsubscribe",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ALL_KEYS,
         since: "7.0.0",
         summary: "As UNSUBSCRIBE, for shard channels.",
+        syntax: "[shardchannel]+",
         run: |shard, session, args, reply| unsubscribe(shard, session, args, reply, &SHARD_CHANNEL),
         ..UNSUBSCRIBING
     }
     .of(Kind::Unsubscribe)
     .with(Flags::ALLOW_SUBSCRIBED),
-    NodeCommand {
+    NodeSpec {
         name: "publish",
         summary: "Delivers a message to a channel's subscribers.",
+        syntax: "channel message",
         run: |shard, session, args, reply| publish(shard, session, args, reply, false),
         ..PUBLISHING
     }
     .of(Kind::Publish),
-    NodeCommand {
+    NodeSpec {
         name: "spublish",
         // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
         keys: ONE_KEY,
         since: "7.0.0",
         summary: "As PUBLISH, for a shard channel.",
+        syntax: "shardchannel message",
         run: |shard, session, args, reply| publish(shard, session, args, reply, true),
         ..PUBLISHING
     }
     .of(Kind::ShardPublish),
-    NodeCommand {
+    NodeSpec {
         name: "pubsub",
         flags: Flags::NONE,
         summary: "A container for commands about publish and subscribe.",
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "channels",
                 summary: "Returns the channels that have subscribers.",
+                syntax: "[~pattern]",
                 run: |shard, session, args, reply| {
                     channels(shard, session, args, reply, Topic::Channel)
                 },
                 ..ASKING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "numsub",
                 summary: "Returns how many subscribers channels have.",
+                syntax: "[channel]+",
                 run: |shard, session, args, reply| {
                     count_subscribers(shard, session, args, reply, Topic::Channel)
                 },
                 ..ASKING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "numpat",
                 arity: 2,
                 summary: "Returns how many different patterns have subscribers.",
                 run: count_patterns,
                 ..ASKING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "shardchannels",
                 since: "7.0.0",
                 summary: "Returns the shard channels that have subscribers.",
+                syntax: "[~pattern]",
                 run: |shard, session, args, reply| {
                     channels(shard, session, args, reply, Topic::ShardChannel)
                 },
                 ..ASKING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "shardnumsub",
                 since: "7.0.0",
                 summary: "Returns how many subscribers shard channels have.",
+                syntax: "[shardchannel]+",
                 run: |shard, session, args, reply| {
                     count_subscribers(shard, session, args, reply, Topic::ShardChannel)
                 },
                 ..ASKING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "help",
                 arity: 2,
                 flags: ALWAYS,

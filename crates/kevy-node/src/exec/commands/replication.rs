@@ -2,7 +2,7 @@
 
 pub(super) mod roles;
 
-use super::{ALWAYS, Answered, NodeCommand, Outcome, ROW, integer, is};
+use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
 use crate::exec::ControlMessage;
 use crate::exec::control::query::{Answer, Finish, Query};
@@ -10,7 +10,7 @@ use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Tok
 use crate::shard::Shard;
 use bytes::BytesMut;
 
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use kevy_proto::time::Instant;
 use kevy_replicate::ReplicaStatus;
@@ -21,15 +21,15 @@ use std::time::Duration;
 /// How long `REPL.WAIT` waits if it is not told.
 const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 
-const REPLICATION: NodeCommand = NodeCommand {
+const REPLICATION: NodeSpec = NodeSpec {
     group: "server",
     complexity: "O(1)",
     ..ROW
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "role",
         arity: 1,
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::FAST),
@@ -38,53 +38,60 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: role,
         ..REPLICATION
     }.of(Kind::Status).with(Flags::SENTINEL),
-    NodeCommand {
+    NodeSpec {
         name: "replicaof",
         arity: 3,
         flags: CHANGES,
         since: "5.0.0",
         summary: "Makes this node a replica of another, or a primary.",
+        syntax: "(host #port | NO ONE)",
         run: replica_of,
         ..REPLICATION
     }.of(Kind::ReplicaOf),
-    NodeCommand {
+    NodeSpec {
         name: "slaveof",
         arity: 3,
         flags: CHANGES,
         summary: "Makes this node a replica of another, or a primary.",
+        syntax: "(host #port | NO ONE)",
         run: replica_of,
         ..REPLICATION
     }.of(Kind::ReplicaOf),
-    NodeCommand {
+    NodeSpec {
         name: "failover",
         arity: -1,
         flags: CHANGES,
         since: "6.2.0",
         summary: "Hands the right to write over to a replica that has everything, and follows it.",
+        syntax: "[TO=(host #port)] [ABORT] [TIMEOUT=#milliseconds]",
         run: fail_over,
         ..REPLICATION
     }.of(Kind::StepDown),
-    NodeCommand {
+    NodeSpec {
         name: "wait",
         arity: 3,
         flags: Flags::NONE,
         group: "generic",
         since: "3.0.0",
         summary: "Blocks until everything so far was applied by so many replicas, or for that many milliseconds.",
+        syntax: "#numreplicas #timeout",
+        tips: &[Tip::AllShards, Tip::Min],
         run: wait,
         ..REPLICATION
     }.of(Kind::Wait),
-    NodeCommand {
+    NodeSpec {
         name: "waitaof",
         arity: 4,
         flags: Flags::NONE,
         group: "generic",
         since: "7.2.0",
         summary: "Blocks until everything so far is durable here and on so many replicas, or for that many milliseconds.",
+        syntax: "#numlocal #numreplicas #timeout",
+        tips: &[Tip::AllShards, Tip::Min],
         run: wait_for_log,
         ..REPLICATION
     }.of(Kind::Wait),
-    NodeCommand {
+    NodeSpec {
         name: "repl.token",
         arity: 1,
         flags: Flags::NOSCRIPT.with(Flags::FAST),
@@ -92,11 +99,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         run: token,
         ..REPLICATION
     }.of(Kind::Position),
-    NodeCommand {
+    NodeSpec {
         name: "repl.wait",
         arity: -2,
         flags: Flags::NOSCRIPT,
         summary: "Blocks until this node has applied what a token tells.",
+        syntax: "token [TIMEOUT=#milliseconds]",
         run: wait_for_token,
         ..REPLICATION
     }.of(Kind::Position),

@@ -1,6 +1,6 @@
 //! Commands about scopes: who writes which prefix, and moves.
 
-use super::{ADMIN, ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, is};
+use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::scopes::ScopeRequest;
@@ -13,45 +13,48 @@ use kevy_proto::election::NodeId;
 use kevy_proto::group::Addressee;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SCOPES: NodeCommand = NodeCommand {
+const SCOPES: NodeSpec = NodeSpec {
     group: "server",
     ..ROW
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "move-scope",
         arity: -3,
         flags: CHANGES,
         complexity: "O(N) with N the keys of the scope",
         summary: "Moves a scope's keys, and the right to write them, to another member.",
+        syntax: "prefix ([FROM] source-id [TO] target-id | STATUS | ABORT)",
         run: move_scope,
         ..SCOPES
     }
     .of(Kind::StepDown),
-    NodeCommand {
+    NodeSpec {
         name: "move-scope-ingest",
         arity: 3,
         flags: CHANGES,
         complexity: "O(N) with N the bytes of the frame",
         summary: "An internal command with which a member of release 0.1.0 sends a scope's keys. It is refused.",
+        syntax: "prefix frame",
         run: ingest,
         ..SCOPES
     },
-    NodeCommand {
+    NodeSpec {
         name: "scope",
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "library",
                 arity: -4,
                 flags: CHANGES.with(Flags::NO_MULTI),
                 summary: "An internal command with which a member passes a function library on.",
+                syntax: "name #changed-at [code]",
                 run: library,
                 ..SCOPES
             }
             .of(Kind::Exclusive),
-            NodeCommand {
+            NodeSpec {
                 name: "list",
                 arity: 2,
                 flags: ALWAYS,
@@ -60,7 +63,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 run: list,
                 ..SCOPES
             },
-            NodeCommand {
+            NodeSpec {
                 name: "noforward",
                 arity: -2,
                 flags: ALWAYS
@@ -71,23 +74,25 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 run: no_forward,
                 ..SCOPES
             },
-            NodeCommand {
+            NodeSpec {
                 name: "publish",
                 arity: 5,
                 flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::NO_MULTI),
                 summary: "An internal command with which a member passes a published message on.",
+                syntax: "channel message #is-sharded",
                 run: publish,
                 ..SCOPES
             },
-            NodeCommand {
+            NodeSpec {
                 name: "takeover",
                 arity: 3,
                 flags: CHANGES,
                 summary: "Makes this member the writer of a scope that has none, with the keys that it has.",
+                syntax: "prefix",
                 run: takeover,
                 ..SCOPES
             },
-            NodeCommand {
+            NodeSpec {
                 group: "server",
                 run: |_, session, _, reply| help(session, reply, SCOPE_HELP),
                 ..HELP

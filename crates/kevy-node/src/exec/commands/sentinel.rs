@@ -1,7 +1,7 @@
 //! `SENTINEL ...`: each member answers Sentinel's client protocol from its own view of the group.
 
 use super::replication::roles::refuse_in_transaction;
-use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, Run, help};
+use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, Run, help};
 use crate::clients::Session;
 use crate::exec::control::ControlRequest;
 use crate::group::{FAILOVER_TIMEOUT, Group, GroupView, MemberView};
@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 type Fields = Vec<(&'static str, String)>;
 
-const SENTINEL: NodeCommand = NodeCommand {
+const SENTINEL: NodeSpec = NodeSpec {
     flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::ALLOW_BUSY),
     group: "sentinel",
     since: "2.8.4",
     ..ROW
 };
 
-const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) -> NodeCommand {
-    NodeCommand {
+const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) -> NodeSpec {
+    NodeSpec {
         name,
         arity,
         run,
@@ -32,7 +32,7 @@ const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) ->
 }
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "sentinel",
     flags: Flags::NONE,
     summary: "A container for commands with which clients find the elected primary.",
@@ -42,8 +42,9 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             3,
             master_address,
             "Returns the primary's address.",
-        ),
-        sub("master", 3, master, "Returns the state of the primary."),
+        )
+        .syntax("master-name"),
+        sub("master", 3, master, "Returns the state of the primary.").syntax("master-name"),
         sub(
             "masters",
             2,
@@ -55,23 +56,27 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             3,
             replicas,
             "Returns the members that follow the primary.",
-        ),
+        )
+        .syntax("master-name"),
         sub(
             "slaves",
             3,
             replicas,
             "Returns the members that follow the primary.",
-        ),
-        sub("sentinels", 3, sentinels, "Returns the other members."),
+        )
+        .syntax("master-name"),
+        sub("sentinels", 3, sentinels, "Returns the other members.").syntax("master-name"),
         sub("myid", 2, my_id, "Returns the id of this member."),
         sub(
             "ckquorum",
             3,
             check_quorum,
             "Checks that a majority of the members is up.",
-        ),
-        NodeCommand {
+        )
+        .syntax("master-name"),
+        NodeSpec {
             flags: super::ADMIN,
+            syntax: "master-name",
             ..sub(
                 "failover",
                 3,
@@ -79,7 +84,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
                 "Makes the primary hand over to a follower.",
             )
         },
-        NodeCommand {
+        NodeSpec {
             group: "sentinel",
             run: |_, session, _, reply| help(session, reply, SENTINEL_HELP),
             ..HELP

@@ -1,16 +1,16 @@
 //! Commands about the server as a whole.
 
-use super::{ADMIN, ALWAYS, Answered, NodeCommand, Outcome, ROW, help, info, is};
+use super::{ADMIN, ALWAYS, Answered, NodeSpec, Outcome, ROW, help, info, is};
 use crate::clients::Session;
 use crate::exec::control::{ControlRequest, KeepRequest};
 use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::REDIS_VERSION;
-use kevy_proto::command::{Flags, Kind};
+use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SERVER: NodeCommand = NodeCommand {
+const SERVER: NodeSpec = NodeSpec {
     group: "server",
     ..ROW
 };
@@ -24,60 +24,66 @@ const MODULE_HELP: &[&str] = &[
 ];
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "info",
         arity: -1,
         flags: ALWAYS,
         summary: "Returns information and statistics.",
+        syntax: "[section]+",
+        tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
         run: info::info,
         ..SERVER
     }
     .with(Flags::SENTINEL)
     .with(Flags::DANGEROUS),
-    NodeCommand {
+    NodeSpec {
         name: "time",
         arity: 1,
         flags: ALWAYS.with(Flags::FAST),
         since: "2.6.0",
         summary: "Reads the server's clock, in seconds and microseconds.",
+        tips: &[Tip::RandomOutput],
         run: time,
         ..SERVER
     }
     .of(Kind::Time),
-    NodeCommand {
+    NodeSpec {
         name: "lolwut",
         arity: -1,
         flags: Flags::READONLY.with(Flags::FAST),
         since: "5.0.0",
         summary: "Shows a small drawing and the version.",
+        syntax: "[VERSION=#version]",
         run: lolwut,
         ..SERVER
     },
-    NodeCommand {
+    NodeSpec {
         name: "shutdown",
         arity: -1,
         flags: ADMIN.with(Flags::NO_MULTI).with(Flags::ALLOW_BUSY),
         summary: "Stops the server.",
+        syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
         run: shutdown,
         ..SERVER
     }
     .of(Kind::StepDown),
-    NodeCommand {
+    NodeSpec {
         name: "module",
         since: "4.0.0",
         summary: "A container for commands about modules; kevy loads none.",
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "list",
                 arity: 2,
                 flags: Flags::ADMIN.with(Flags::NOSCRIPT),
                 since: "4.0.0",
                 summary: "Returns an empty list.",
+                tips: &[Tip::RandomOrder],
                 run: |_, session, _, reply| help(session, reply, &[]),
                 ..SERVER
             },
-            NodeCommand {
+            NodeSpec {
                 group: "server",
                 run: |_, session, _, reply| help(session, reply, MODULE_HELP),
                 ..super::HELP
@@ -85,12 +91,12 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ],
         ..SERVER
     },
-    NodeCommand {
+    NodeSpec {
         name: "acl",
         since: "6.0.0",
         summary: "A container for access list commands; there is one user who may do everything.",
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "whoami",
                 arity: 2,
                 flags: ALWAYS.with(Flags::NOSCRIPT),
@@ -98,7 +104,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 run: who_am_i,
                 ..SERVER
             },
-            NodeCommand {
+            NodeSpec {
                 name: "list",
                 arity: 2,
                 flags: ADMIN,
@@ -106,7 +112,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
                 run: acl_list,
                 ..SERVER
             },
-            NodeCommand {
+            NodeSpec {
                 name: "help",
                 arity: 2,
                 flags: ALWAYS,

@@ -1,11 +1,11 @@
 //! `SLOWLOG`: requests that took long.
 
-use super::{ALWAYS, Answered, HELP, NodeCommand, Outcome, ROW, help, integer};
+use super::{ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, integer};
 use crate::clients::Session;
 use crate::metrics::SlowRequest;
 use crate::shard::Shard;
 use bytes::BytesMut;
-use kevy_proto::command::Flags;
+use kevy_proto::command::{Flags, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const ADMIN: Flags = ALWAYS.with(Flags::ADMIN);
@@ -13,13 +13,13 @@ const ADMIN: Flags = ALWAYS.with(Flags::ADMIN);
 const DEFAULT_COUNT: usize = 10;
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "slowlog",
     group: "server",
     since: "2.2.12",
     summary: "Inspects the commands that took long.",
     subcommands: &[
-        NodeCommand {
+        NodeSpec {
             name: "get",
             arity: -2,
             flags: ADMIN,
@@ -27,20 +27,23 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.2.12",
             complexity: "O(N) for N results",
             summary: "Lists the newest slow commands: 10 by default, all with -1.",
+            syntax: "[#count]",
+            tips: &[Tip::AllNodes, Tip::RandomOutput],
             run: get,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "len",
             arity: 2,
             flags: ADMIN,
             group: "server",
             since: "2.2.12",
             summary: "Counts the slow commands on record.",
+            tips: &[Tip::AllNodes, Tip::Sum, Tip::RandomOutput],
             run: len,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             name: "reset",
             arity: 2,
             flags: ADMIN,
@@ -48,10 +51,11 @@ pub(super) const COMMANDS: &[NodeCommand] = &[NodeCommand {
             since: "2.2.12",
             complexity: "O(N) for N entries",
             summary: "Forgets the slow commands.",
+            tips: &[Tip::AllNodes, Tip::AllSucceeded],
             run: reset,
             ..ROW
         },
-        NodeCommand {
+        NodeSpec {
             group: "server",
             since: "6.2.0",
             run: |_, session, _, reply| help(session, reply, SLOWLOG_HELP),

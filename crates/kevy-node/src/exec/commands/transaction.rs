@@ -1,6 +1,6 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH`, `UNWATCH`.
 
-use super::{ALWAYS, Answered, NodeCommand, ROW, ok};
+use super::{ALWAYS, Answered, NodeSpec, ROW, ok};
 use crate::clients::{Queue, Session};
 use crate::exec::admit::queue::EXEC_ABORTED;
 use crate::shard::Shard;
@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use kevy_proto::command::{ALL_KEYS, Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 
-const TRANSACTION: NodeCommand = NodeCommand {
+const TRANSACTION: NodeSpec = NodeSpec {
     arity: 1,
     flags: ALWAYS
         .with(Flags::NOSCRIPT)
@@ -19,8 +19,8 @@ const TRANSACTION: NodeCommand = NodeCommand {
 };
 
 /// The commands of this family.
-pub(super) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(super) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "multi",
         since: "1.2.0",
         summary: "Queues the following commands until EXEC.",
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..TRANSACTION
     }
     .of(Kind::Multi),
-    NodeCommand {
+    NodeSpec {
         name: "exec",
         flags: ALWAYS.with(Flags::NOSCRIPT).with(Flags::SKIP_SLOWLOG),
         since: "1.2.0",
@@ -38,7 +38,7 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..TRANSACTION
     }
     .of(Kind::Exec),
-    NodeCommand {
+    NodeSpec {
         name: "discard",
         since: "2.0.0",
         complexity: "O(N) for N commands",
@@ -47,18 +47,19 @@ pub(super) const COMMANDS: &[NodeCommand] = &[
         ..TRANSACTION
     }
     .of(Kind::Discard),
-    NodeCommand {
+    NodeSpec {
         name: "watch",
         arity: -2,
         keys: ALL_KEYS,
         since: "2.2.0",
         complexity: "O(N) for N keys",
         summary: "Lets the next EXEC fail if any of these keys changes.",
+        syntax: "@key+",
         run: watch,
         ..TRANSACTION
     }
     .of(Kind::Watch),
-    NodeCommand {
+    NodeSpec {
         name: "unwatch",
         since: "2.2.0",
         summary: "Cancels WATCH.",

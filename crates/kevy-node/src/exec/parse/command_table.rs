@@ -1,10 +1,11 @@
 //! Finds the row of a command by its name.
 
 use crate::exec::commands::NodeCommand;
+use crate::exec::scripting::ENGINE_COMMANDS;
 use crate::metrics::Speed;
 use hashbrown::HashMap;
 use kevy_engine::Command;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::sync::LazyLock;
 
@@ -168,6 +169,35 @@ pub struct Named {
     pub subcommands: Vec<usize>,
 }
 
+impl Named {
+    /// The syntax and the tips that the command declares. Only `COMMAND` asks for them, so they have no index.
+    pub(in crate::exec) fn usage(&self) -> (&'static str, &'static [Tip]) {
+        let usage = match self.handler {
+            Handler::Engine(_) => {
+                self.usage_in(kevy_engine::commands::specs().chain([ENGINE_COMMANDS]))
+            }
+            Handler::Node(_) => self.usage_in(crate::exec::commands::specs()),
+        };
+        usage.expect("each row is derived from a spec")
+    }
+
+    fn usage_in<H: 'static>(
+        &self,
+        families: impl Iterator<Item = &'static [Spec<H>]>,
+    ) -> Option<(&'static str, &'static [Tip])> {
+        let mut names = self.full_name.split('|');
+        let top_level = names.next()?;
+        let mut specs = families.flatten().filter(|spec| spec.name == top_level);
+        let spec = match names.next() {
+            Some(name) => specs
+                .flat_map(|spec| spec.subcommands)
+                .find(|spec| spec.name == name)?,
+            None => specs.next()?,
+        };
+        Some((spec.syntax, spec.tips))
+    }
+}
+
 impl Default for CommandTable {
     fn default() -> Self {
         Self::new()
@@ -184,7 +214,7 @@ impl Rows {
         for row in kevy_engine::commands::families().flatten() {
             table.add(row, Handler::Engine);
         }
-        for row in crate::exec::scripting::ENGINE_COMMANDS {
+        for row in Spec::leak_rows(ENGINE_COMMANDS) {
             table.add(row, Handler::Engine);
         }
         for row in crate::exec::commands::families().flatten() {

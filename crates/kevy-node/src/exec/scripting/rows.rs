@@ -7,9 +7,10 @@ use crate::exec::ControlMessage;
 use crate::scripting::{LibraryChange, NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
+use kevy_engine::CommandSpec;
 use kevy_engine::{Command, Context};
 use kevy_lua::Code;
-use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Row};
+use kevy_proto::command::{Flags, Join, Keys, Kind, Placement, Spec, Tip};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 
@@ -21,7 +22,7 @@ const SCRIPT_FLAGS: Flags = Flags::NOSCRIPT
     .with(Flags::RUNS_SCRIPT);
 const READ_FLAGS: Flags = SCRIPT_FLAGS.with(Flags::READONLY);
 
-const SCRIPT: Command = Row {
+const SCRIPT: CommandSpec = Spec {
     name: "",
     arity: -3,
     flags: SCRIPT_FLAGS,
@@ -34,12 +35,14 @@ const SCRIPT: Command = Row {
     since: "7.0.0",
     complexity: "That of the script",
     summary: "",
+    syntax: "",
+    tips: &[],
     run: elsewhere,
     subcommands: &[],
 };
 
 /// Changes the libraries of every shard.
-const CHANGE: Command = Row {
+const CHANGE: CommandSpec = Spec {
     flags: Flags::WRITE
         .with(Flags::DENYOOM)
         .with(Flags::NOSCRIPT)
@@ -50,51 +53,57 @@ const CHANGE: Command = Row {
 };
 
 /// The commands.
-pub(crate) const COMMANDS: &[Command] = &[
-    Command {
+pub(crate) const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
         name: "eval",
         since: "2.6.0",
         summary: "Runs Lua code atomically.",
+        syntax: "script #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::Eval),
-    Command {
+    CommandSpec {
         name: "eval_ro",
         flags: READ_FLAGS,
         summary: "As EVAL, refusing writes.",
+        syntax: "script #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::Eval),
-    Command {
+    CommandSpec {
         name: "evalsha",
         since: "2.6.0",
         summary: "As EVAL, for cached code that is named by its SHA-1.",
+        syntax: "sha1 #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::EvalSha),
-    Command {
+    CommandSpec {
         name: "evalsha_ro",
         flags: READ_FLAGS,
         summary: "As EVALSHA, refusing writes.",
+        syntax: "sha1 #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::EvalSha),
-    Command {
+    CommandSpec {
         name: "fcall",
         complexity: "That of the function",
         summary: "Runs a function of a loaded library atomically.",
+        syntax: "function #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::Function),
-    Command {
+    CommandSpec {
         name: "fcall_ro",
         flags: READ_FLAGS,
         complexity: "That of the function",
         summary: "As FCALL, for functions that do not write.",
+        syntax: "function #numkeys [@key]+ [arg]+",
         ..SCRIPT
     }
     .of(Kind::Function),
-    Command {
+    CommandSpec {
         name: "function",
         arity: -2,
         flags: Flags::NONE,
@@ -103,32 +112,40 @@ pub(crate) const COMMANDS: &[Command] = &[
         complexity: "See the subcommands",
         summary: "Manages libraries of Lua functions.",
         subcommands: &[
-            Command {
+            CommandSpec {
                 name: "load",
                 complexity: "O(N) for N bytes of code",
                 summary: "Installs a library from its source.",
+                syntax: "[REPLACE] function-code",
+                tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            Command {
+            CommandSpec {
                 name: "delete",
                 arity: 3,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
                 complexity: "O(1)",
                 summary: "Uninstalls one library.",
+                syntax: "library-name",
+                tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            Command {
+            CommandSpec {
                 name: "flush",
                 arity: -2,
                 flags: Flags::WRITE.with(Flags::NOSCRIPT).with(Flags::RUNS_SCRIPT),
                 complexity: "O(N) for N functions",
                 summary: "Uninstalls every library.",
+                syntax: "[ASYNC | SYNC]",
+                tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
-            Command {
+            CommandSpec {
                 name: "restore",
                 complexity: "O(N) for N bytes of code",
                 summary: "Installs the output of FUNCTION DUMP.",
+                syntax: "serialized-value [FLUSH | APPEND | REPLACE]",
+                tips: &[Tip::AllShards, Tip::AllSucceeded],
                 ..CHANGE
             },
         ],

@@ -2,17 +2,17 @@
 
 use crate::base::{Kill, SlowScript};
 use crate::clients::Session;
-use crate::exec::commands::{Answered, HELP, NodeCommand, Outcome, ROW, help, ok};
+use crate::exec::commands::{Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::scripting::digest_of;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::glob;
 
 use kevy_lua::Library;
-use kevy_proto::command::{Flags, Kind, Placement};
+use kevy_proto::command::{Flags, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-const SCRIPTING: NodeCommand = NodeCommand {
+const SCRIPTING: NodeSpec = NodeSpec {
     arity: 2,
     flags: Flags::NOSCRIPT,
     placement: Placement::Node,
@@ -23,8 +23,8 @@ const SCRIPTING: NodeCommand = NodeCommand {
 };
 
 /// The commands.
-pub(crate) const COMMANDS: &[NodeCommand] = &[
-    NodeCommand {
+pub(crate) const COMMANDS: &[NodeSpec] = &[
+    NodeSpec {
         name: "script",
         arity: -2,
         flags: Flags::NONE,
@@ -32,52 +32,60 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
         complexity: "See the subcommands",
         summary: "Manages cached Lua code.",
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "load",
                 arity: 3,
                 flags: Flags::NOSCRIPT.with(Flags::STALE),
                 since: "2.6.0",
                 complexity: "O(N) for N bytes of code",
                 summary: "Caches code for EVALSHA, and replies with its SHA-1.",
+                syntax: "script",
+                tips: &[Tip::AllNodes, Tip::AllSucceeded],
                 run: script_load,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "exists",
                 arity: -3,
                 since: "2.6.0",
                 complexity: "O(N) for N scripts",
                 summary: "Tells which SHA-1 values are cached.",
+                syntax: "sha1+",
+                tips: &[Tip::AllShards, Tip::LogicalAnd],
                 run: script_exists,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "flush",
                 arity: -2,
                 since: "2.6.0",
                 complexity: "O(N) for N scripts",
                 summary: "Forgets all cached code.",
+                syntax: "[ASYNC | SYNC]",
+                tips: &[Tip::AllNodes, Tip::AllSucceeded],
                 run: script_flush,
                 ..SCRIPTING
             }
             .of(Kind::Exclusive),
-            NodeCommand {
+            NodeSpec {
                 name: "kill",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 since: "2.6.0",
                 summary: "Aborts a running script that has not written yet.",
+                tips: &[Tip::AllShards, Tip::OneSucceeded],
                 run: script_kill,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "debug",
                 arity: 3,
                 since: "3.2.0",
                 summary: "Exists for compatibility; kevy has no Lua debugger.",
+                syntax: "(YES | SYNC | NO)",
                 run: script_debug,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 group: "scripting",
                 run: |_, session, _, reply| help(session, reply, SCRIPT_HELP),
                 ..HELP
@@ -85,41 +93,45 @@ pub(crate) const COMMANDS: &[NodeCommand] = &[
         ],
         ..SCRIPTING
     },
-    NodeCommand {
+    NodeSpec {
         name: "function",
         arity: -2,
         flags: Flags::NONE,
         subcommands: &[
-            NodeCommand {
+            NodeSpec {
                 name: "list",
                 arity: -2,
                 complexity: "O(N) for N functions",
                 summary: "Describes the installed libraries.",
+                syntax: "[LIBRARYNAME=library-name-pattern] [WITHCODE]",
+                tips: &[Tip::RandomOrder],
                 run: function_list,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "stats",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 summary: "Shows what is running, and counts libraries and functions.",
+                tips: &[Tip::RandomOutput, Tip::AllShards, Tip::SpecialResponse],
                 run: function_stats,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "dump",
                 complexity: "O(N) for N functions",
                 summary: "Exports every library, for FUNCTION RESTORE.",
                 run: function_dump,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 name: "kill",
                 flags: Flags::NOSCRIPT.with(Flags::ALLOW_BUSY),
                 summary: "Aborts a running function that has not written yet.",
+                tips: &[Tip::AllShards, Tip::OneSucceeded],
                 run: function_kill,
                 ..SCRIPTING
             },
-            NodeCommand {
+            NodeSpec {
                 group: "scripting",
                 run: |_, session, _, reply| help(session, reply, FUNCTION_HELP),
                 ..HELP

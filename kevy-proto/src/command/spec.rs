@@ -1,0 +1,146 @@
+//! A command's row as it is written beside its function. These items may change in any release.
+
+use super::{Flags, Keys, Kind, Placement, Row};
+use alloc::boxed::Box;
+
+/// Everything that describes one command. Requests are dispatched by the [`Row`] that is derived from it, a released type
+/// that cannot gain a column.
+#[derive(Debug)]
+pub struct Spec<H: 'static> {
+    /// Lower-case name; for a subcommand its own name only (`encoding` in `OBJECT ENCODING`).
+    pub name: &'static str,
+    /// Number of arguments including the name(s); negative: at least that many.
+    pub arity: i32,
+    /// What the command may do and where it may run.
+    pub flags: Flags,
+    /// Where its keys stand.
+    pub keys: Keys,
+    /// Which shards run it and how their replies become one.
+    pub placement: Placement,
+    /// The group of Redis's documentation (`string`, `generic`, `server`, ...).
+    pub group: &'static str,
+    /// The Redis version that introduced it.
+    pub since: &'static str,
+    /// Its time complexity.
+    pub complexity: &'static str,
+    /// What it does, in one line.
+    pub summary: &'static str,
+    /// The arguments after the name, for `COMMAND DOCS`. CONTRIBUTING.md has the notation.
+    pub syntax: &'static str,
+    /// The tips of `COMMAND INFO`, in Redis's order.
+    pub tips: &'static [Tip],
+    /// The function.
+    pub run: H,
+    /// The subcommands, if this is a container; then `run` is never reached.
+    pub subcommands: &'static [Spec<H>],
+}
+
+impl<H: Copy> Spec<H> {
+    /// Sets the kind, of which a command has one.
+    #[must_use]
+    pub const fn of(mut self, kind: Kind) -> Self {
+        self.flags = self.flags.of(kind);
+        self
+    }
+
+    /// Adds flags.
+    #[must_use]
+    pub const fn with(mut self, flags: Flags) -> Self {
+        self.flags = self.flags.with(flags);
+        self
+    }
+
+    /// Sets the syntax.
+    #[must_use]
+    pub const fn syntax(mut self, syntax: &'static str) -> Self {
+        self.syntax = syntax;
+        self
+    }
+
+    /// Sets the tips.
+    #[must_use]
+    pub const fn tips(mut self, tips: &'static [Tip]) -> Self {
+        self.tips = tips;
+        self
+    }
+
+    /// The row of this command, without subcommands.
+    pub const fn row(&self) -> Row<H> {
+        Row {
+            name: self.name,
+            arity: self.arity,
+            flags: self.flags,
+            keys: self.keys,
+            placement: self.placement,
+            group: self.group,
+            since: self.since,
+            complexity: self.complexity,
+            summary: self.summary,
+            run: self.run,
+            subcommands: &[],
+        }
+    }
+
+    /// The rows of `specs`, with their subcommands. They are never freed, so a process derives them once.
+    pub fn leak_rows(specs: &[Self]) -> &'static [Row<H>] {
+        let rows = specs.iter().map(|spec| Row {
+            subcommands: Self::leak_rows(spec.subcommands),
+            ..spec.row()
+        });
+        Box::leak(rows.collect())
+    }
+}
+
+/// Tells cluster clients how to route a command and join its replies (<https://redis.io/docs/latest/develop/reference/command-tips/>).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tip {
+    /// The reply may differ for the same data.
+    RandomOutput,
+    /// The order within the reply may differ for the same data.
+    RandomOrder,
+    /// Send the command to every primary and replica.
+    AllNodes,
+    /// Send the command to every primary.
+    AllShards,
+    /// Split the command by the slots of its keys.
+    MultiShard,
+    /// The client needs code of its own to route the command.
+    SpecialRequest,
+    /// The command succeeds if it does on every node.
+    AllSucceeded,
+    /// The command succeeds if it does on one node.
+    OneSucceeded,
+    /// Add the replies.
+    Sum,
+    /// Take the smallest reply.
+    Min,
+    /// Combine the replies, element by element, with a logical and.
+    LogicalAnd,
+    /// The client needs code of its own to join the replies.
+    SpecialResponse,
+}
+
+impl Tip {
+    /// The tip as `COMMAND INFO` shows it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::RandomOutput => "nondeterministic_output",
+            Self::RandomOrder => "nondeterministic_output_order",
+            Self::AllNodes => "request_policy:all_nodes",
+            Self::AllShards => "request_policy:all_shards",
+            Self::MultiShard => "request_policy:multi_shard",
+            Self::SpecialRequest => "request_policy:special",
+            Self::AllSucceeded => "response_policy:all_succeeded",
+            Self::OneSucceeded => "response_policy:one_succeeded",
+            Self::Sum => "response_policy:agg_sum",
+            Self::Min => "response_policy:agg_min",
+            Self::LogicalAnd => "response_policy:agg_logical_and",
+            Self::SpecialResponse => "response_policy:special",
+        }
+    }
+
+    /// Whether the tip concerns a command that goes to several nodes.
+    pub fn is_policy(self) -> bool {
+        !matches!(self, Self::RandomOutput | Self::RandomOrder)
+    }
+}
