@@ -106,7 +106,7 @@ impl Clients {
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);
         (session.slot, session.state) = (new_slot, State::Parked);
-        mutate(env, &mut session);
+        move_as_mutant(env, &mut session);
         posting.put_session(env, stores, to, session);
         Attempt::Moved
     }
@@ -136,7 +136,7 @@ impl Clients {
 }
 
 /// Injects the simulator's bugs into a move.
-fn mutate(env: &Env, session: &mut Session) {
+fn move_as_mutant(env: &Env, session: &mut Session) {
     if env.is_mutant(Mutation::UngatedInMove) {
         session.dependencies = Dependencies::default();
     } else if env.is_mutant(Mutation::LostInMove) {

@@ -99,7 +99,7 @@ impl Durability {
     }
 
     /// Why writes are refused because saves fail, if they are.
-    pub(crate) fn refusal_of_failed_save(&self, env: &Env) -> Option<ErrorReply> {
+    pub(crate) fn failed_save_error(&self, env: &Env) -> Option<ErrorReply> {
         let saving = self.saving();
         let has_failed = self.has_save_points(env) && saving.status.lock().has_failed;
         (has_failed && env.settings().persistence.stop_writes_on_bgsave_error).then_some(SAVE_FAILS)

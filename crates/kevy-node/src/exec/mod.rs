@@ -18,6 +18,7 @@ mod route;
 mod run;
 mod scripting;
 
+pub(crate) use admit::refusal::Intent;
 pub use batch::Pipelines;
 pub(crate) use batch::{Sorter, Target};
 pub use control::message::Message;

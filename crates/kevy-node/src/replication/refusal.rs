@@ -25,18 +25,20 @@ impl SharedStreams {
         } else if writes && !lease.covers(env.now().monotonic) {
             Some(FENCED)
         } else if writes {
-            self.refusal_without_replicas(env)
+            let wanted = env.settings().replication.min_replicas_to_write as usize;
+            // With scopes the replicas are counted for each key's scope instead.
+            (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
         } else if !role.is_replica() {
-            refusal_of_the_fenced(env, lease)
+            stale_primary_error(env, lease)
         } else if role.is_hidden() || role.is_incomplete() {
             Some(LOADING)
         } else {
-            self.refusal_of_the_stale(env)
+            self.stale_replica_error(env)
         }
     }
 
     /// `replica_max_staleness_ms`.
-    fn refusal_of_the_stale(&self, env: &Env) -> Option<ErrorReply> {
+    fn stale_replica_error(&self, env: &Env) -> Option<ErrorReply> {
         let most = env.settings().replication.replica_max_staleness_ms;
         if most == 0 {
             return None;
@@ -54,17 +56,10 @@ impl SharedStreams {
         };
         Some(ErrorReply::Other(text.into()))
     }
-
-    /// `min_replicas_to_write`.
-    fn refusal_without_replicas(&self, env: &Env) -> Option<ErrorReply> {
-        let wanted = env.settings().replication.min_replicas_to_write as usize;
-        // With scopes the replicas are counted for each key's scope instead.
-        (wanted > 0 && !env.has_scopes() && self.good_replicas() < wanted).then_some(NOREPLICAS)
-    }
 }
 
 /// `replica_max_staleness_ms` of a primary that hears no majority: another one may have been elected.
-fn refusal_of_the_fenced(env: &Env, lease: Lease) -> Option<ErrorReply> {
+fn stale_primary_error(env: &Env, lease: Lease) -> Option<ErrorReply> {
     let most = env.settings().replication.replica_max_staleness_ms;
     let Lease::Until(end) = lease else {
         return None;

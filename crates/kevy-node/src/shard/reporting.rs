@@ -2,6 +2,7 @@
 //! and is answered also while the shard is stuck.
 
 use super::Shard;
+use crate::exec::Intent;
 use crate::metrics::Histogram;
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
@@ -111,9 +112,11 @@ impl Shard {
         let not_primary = match primary {
             Some(None) => Some("no primary is elected".to_owned()),
             Some(Some((id, false))) => Some(format!("the primary is {id}")),
-            Some(Some((_, true))) | None => self.write_refusal().map(|error| error.to_string()),
+            Some(Some((_, true))) | None => {
+                self.refusal(Intent::Write).map(|error| error.to_string())
+            }
         };
-        let not_ready = self.read_refusal().map(|error| error.to_string());
+        let not_ready = self.refusal(Intent::Read).map(|error| error.to_string());
         let not_ready = not_ready.or_else(|| {
             let fault = self.follower_fault()?;
             Some(format!("this follower cannot apply writes: {fault}"))

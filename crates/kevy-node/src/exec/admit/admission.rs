@@ -1,19 +1,15 @@
 //! Whether the stores allow reads and writes. Each owner publishes that for all shards.
 
-use crate::base::Lease;
-use crate::election::ElectionState;
+use super::refusal::STOPPING;
 use crate::exec::ControlMessage;
+use crate::exec::Intent;
 use crate::group::Group;
-use crate::replication::{LOADING, NOREPLICAS, NodeRole};
+use crate::replication::{LOADING, NodeRole};
 use crate::shard::Shard;
 use crate::store::Admission;
 use kevy_engine::keyspace::ExpiryMode;
-use kevy_log::DiskFault;
 use kevy_proto::ids::ShardId;
-use kevy_proto::resp::ErrorReply;
 use kevy_scope::ScopeIndex;
-
-const STOPPING: ErrorReply = ErrorReply::text("ERR The server is shutting down");
 
 /// What may run without a look at each command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +37,9 @@ impl Shard {
         // need not wait.
         let is_stalled =
             self.durability.has_log_fault() || self.stores.watermark().hides_abandoned();
-        if is_stalled || self.durability.is_starting() || self.read_refusal().is_some() {
+        if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
             Allowed::Nothing
-        } else if self.write_refusal().is_some() {
+        } else if self.refusal(Intent::Write).is_some() {
             Allowed::Reads
         } else {
             Allowed::Writes
@@ -111,31 +107,6 @@ impl Shard {
         self.role().writes_nothing()
     }
 
-    /// Why replication refuses reads, or writes, if it does.
-    #[inline]
-    pub(super) fn refusal_of_replication(&self, writes: bool) -> Option<ErrorReply> {
-        self.shared.streams.refusal(
-            &self.env,
-            writes,
-            self.election
-                .as_deref()
-                .map_or(Lease::Unlimited, ElectionState::lease),
-        )
-    }
-
-    pub(super) fn refusal_while_hidden(&self) -> Option<ErrorReply> {
-        self.role().is_hidden().then_some(LOADING)
-    }
-
-    /// A node that does not replicate never has the replicas that `min_replicas_to_write` asks for.
-    #[inline]
-    fn refusal_when_standalone(&self) -> Option<ErrorReply> {
-        (self.env.settings().replication.min_replicas_to_write > 0
-            && !self.role().streams()
-            && !self.durability.is_starting())
-        .then_some(NOREPLICAS)
-    }
-
     /// How many replicas count for `min_replicas_to_write`.
     pub(crate) fn good_replicas(&self) -> usize {
         self.shared.streams.good_replicas()
@@ -168,7 +139,7 @@ impl Shard {
                 .redis_feed()
                 .close("this server is no primary any more");
         }
-        if self.write_refusal().is_some() {
+        if self.refusal(Intent::Write).is_some() {
             self.exec.renames.cancel();
         }
         if self.role().streams() {
@@ -205,15 +176,6 @@ impl Shard {
         self.broadcast_control(ControlMessage::StateChanged);
     }
 
-    /// The error for clients, if the log has no room.
-    pub(in crate::exec) fn full_disk(&self) -> Option<ErrorReply> {
-        self.durability
-            .log_fault()
-            .filter(DiskFault::is_lack_of_room)
-            .as_ref()
-            .map(misconf)
-    }
-
     /// Refuses all commands on keys for good.
     pub(crate) fn stop_admitting(&mut self) {
         self.exec.is_stopped = true;
@@ -229,15 +191,18 @@ impl Shard {
 
     /// Shard 0 speaks for the node's role and its log, and each shard for itself.
     fn own_admission(&self) -> Admission {
-        let is_first = self.env.id() == ShardId(0);
+        let stopped = self.exec.is_stopped.then_some(STOPPING);
+        let (writes, reads) = if self.env.id() == ShardId(0) {
+            (
+                self.own_refusal(Intent::Write),
+                stopped.or_else(|| self.role().is_hidden().then_some(LOADING)),
+            )
+        } else {
+            (stopped.clone(), stopped)
+        };
         Admission {
-            writes: if is_first {
-                self.own_write_refusal()
-            } else {
-                self.refusal_when_stopped()
-            },
-            reads: (self.refusal_when_stopped())
-                .or_else(|| is_first.then(|| self.refusal_while_hidden())?),
+            writes,
+            reads,
             is_closed: self.durability.is_starting() || self.stores.is_store_claimed(),
             is_congested: self.durability.is_walk_congested(),
         }
@@ -256,72 +221,8 @@ impl Shard {
             && !self.exec.upstream.is_at_work
     }
 
-    #[inline]
-    pub(in crate::exec) fn refusal_when_stopped(&self) -> Option<ErrorReply> {
-        self.exec.is_stopped.then_some(STOPPING)
-    }
-
-    #[inline]
-    fn own_write_refusal(&self) -> Option<ErrorReply> {
-        if let Some(error) = self.refusal_of_replication(true) {
-            return Some(error);
-        }
-        match self.durability.log_fault() {
-            Some(_) if self.env.is_mutant(crate::base::Mutation::WrongRefusal) => {
-                Some(ErrorReply::Syntax)
-            }
-            Some(fault) => Some(misconf(&fault)),
-            None => self
-                .refusal_when_stopped()
-                .or_else(|| self.refusal_when_standalone())
-                .or_else(|| self.refusal_of_failed_save()),
-        }
-    }
-
-    /// The error for writes after a failed RDB save. Only shard 0 checks, and publishes it for all.
-    #[inline]
-    fn refusal_of_failed_save(&self) -> Option<ErrorReply> {
-        let saves = self.env.id() == ShardId(0) && !self.durability.has_log();
-        saves.then(|| self.durability.refusal_of_failed_save(&self.env))?
-    }
-
     /// Whether the stores together are a state that clients could read. All stores are latched.
     pub(crate) fn is_whole(&self) -> bool {
-        !self.is_closed() && self.read_refusal().is_none()
+        !self.is_closed() && self.refusal(Intent::Read).is_none()
     }
-
-    /// False if neither reads nor writes are refused. This is cheaper than finding the reason.
-    #[inline]
-    pub(in crate::exec) fn may_refuse(&self) -> bool {
-        let (own, others) = (
-            self.stores.published_admission(),
-            self.stores.admission_elsewhere(),
-        );
-        // Replication refuses by the clock, and any shard may find the log failing. All else is published, and refuses writes at least.
-        self.role().streams()
-            || self.durability.has_log_fault()
-            || self.durability.is_starting()
-            || self.env.settings().replication.min_replicas_to_write > 0
-            || own.writes.is_some()
-            || others.writes.is_some()
-    }
-
-    /// Why writes are refused now, if they are.
-    #[inline]
-    pub(crate) fn write_refusal(&self) -> Option<ErrorReply> {
-        self.own_write_refusal()
-            .or_else(|| self.stores.admission_elsewhere().writes.clone())
-    }
-
-    /// Why reads are refused now, if they are.
-    #[inline]
-    pub(crate) fn read_refusal(&self) -> Option<ErrorReply> {
-        self.refusal_of_replication(false)
-            .or_else(|| self.refusal_when_stopped())
-            .or_else(|| self.stores.admission_elsewhere().reads.clone())
-    }
-}
-
-fn misconf(fault: &DiskFault) -> ErrorReply {
-    ErrorReply::Other(format!("MISCONF Errors writing to the AOF file: {fault}").into())
 }

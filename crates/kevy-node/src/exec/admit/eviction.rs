@@ -2,6 +2,7 @@
 
 use crate::base::Mutation;
 use crate::clients::Asker;
+use crate::exec::Intent;
 use crate::shard::Shard;
 use crate::store::{Dependencies, Store};
 use kevy_engine::keyspace::Policy;
@@ -114,7 +115,7 @@ impl Shard {
                 return (!self.exceeds_maxmemory()).then_some(evicted);
             };
             self.latch_alone(id);
-            if !self.begin_unit() || self.is_closed() || self.write_refusal().is_some() {
+            if !self.begin_unit() || self.is_closed() || self.refusal(Intent::Write).is_some() {
                 self.stores.release();
                 break;
             }
@@ -129,11 +130,9 @@ impl Shard {
 
     /// Samples a latched store, and evicts what it finds if it is still that store's turn.
     fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
-        let policy = if self.env.is_mutant(Mutation::EvictsAnyKey) {
-            Policy::AllKeysRandom
-        } else {
-            self.env.settings().server.maxmemory_policy
-        };
+        let policy = self.env.settings().server.maxmemory_policy;
+        let policy =
+            (self.env).unless_mutant(Mutation::EvictsAnyKey, policy, Policy::AllKeysRandom);
         let victims = self.stores.sample_victims(id, policy, self.env.now());
         let bytes = self.wanted_bytes(self.stores.own_bytes());
         let is_due = bytes > 0

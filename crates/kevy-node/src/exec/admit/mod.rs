@@ -8,4 +8,5 @@ pub(super) mod parking;
 pub(super) mod pause;
 pub(super) mod prepare;
 pub(super) mod queue;
+pub(super) mod refusal;
 mod request;

@@ -1,8 +1,9 @@
-//! The checks of a request, in order. What the stores allow is in `admission`.
+//! The checks of a request, in order. What the stores allow is in `refusal`.
 
 use super::prepare::Next;
 use crate::base::Door;
 use crate::clients::Session;
+use crate::exec::Intent;
 use crate::exec::control::message::Message;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::exec::scripting::busy_error;
@@ -62,9 +63,9 @@ impl Shard {
     #[inline(never)]
     pub(in crate::exec) fn admit_access(&self, flags: Flags, is_out_of_memory: bool) -> Admitted {
         if flags.contains(Flags::WRITE) {
-            self.write_refusal().map_or(Ok(()), Err)?;
+            self.refusal(Intent::Write).map_or(Ok(()), Err)?;
         } else {
-            self.read_refusal().map_or(Ok(()), Err)?;
+            self.refusal(Intent::Read).map_or(Ok(()), Err)?;
         }
         if is_out_of_memory && flags.contains(Flags::DENYOOM) {
             return Err(ErrorReply::OutOfMemory);
@@ -120,20 +121,20 @@ impl Shard {
         let needs_log = flags.contains(Flags::WRITE)
             || flags.contains(Flags::ADMIN)
             || matches!(flags.kind(), Kind::Wait | Kind::Position);
-        self.write_refusal()
+        self.refusal(Intent::Write)
             .filter(|_| needs_log)
             .map_or(Ok(()), Err)
     }
 
     fn admit_by_role(&self, handler: Handler) -> Admitted {
         let refusal = match handler {
-            Handler::Engine(row) => self.refusal_of_replication(row.is_write()),
+            Handler::Engine(row) => self.role_refusal(row.is_write()),
             Handler::Node(row) if row.flags.contains(Flags::LOADING) => None,
-            Handler::Node(row) if row.is_write() => self.refusal_of_replication(true),
+            Handler::Node(row) if row.is_write() => self.role_refusal(true),
             // `REPLICAOF` stays allowed: it is the only way to recover from a snapshot that could
             // not be loaded.
             Handler::Node(row) if row.kind() == Kind::ReplicaOf && self.follows_redis() => None,
-            Handler::Node(_) => self.refusal_while_hidden(),
+            Handler::Node(_) => self.role().is_hidden().then_some(LOADING),
         };
         refusal.map_or(Ok(()), Err)
     }

@@ -7,6 +7,7 @@ use super::{Answered, NodeSpec, Outcome, ROW, integer, is, ok, text};
 use crate::base::Door;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
+use crate::exec::Intent;
 use crate::group::Group;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -199,7 +200,7 @@ impl Shard {
     fn refusal_of_backup(&mut self, selects_scopes: bool) -> Option<ErrorReply> {
         let is_full = !self.durability.has_room_for_backup();
         let too_many = ErrorReply::text("ERR too many backups are under way; try again later");
-        self.read_refusal()
+        self.refusal(Intent::Read)
             .or_else(|| {
                 self.scopes
                     .as_ref()

@@ -1,6 +1,7 @@
 //! Lends the stores to the member, which reads scopes for followers and applies those of other writers. Each step is a unit.
 
 use crate::clients::Asker;
+use crate::exec::Intent;
 use crate::scopes::Scoping;
 use crate::shard::Shard;
 use crate::store::Dependencies;
@@ -23,12 +24,12 @@ impl Shard {
         let is_congested = self.durability.is_log_congested()
             || self.stores.admission_elsewhere().is_congested
             || self.stores.backpressure().is_on();
-        !is_congested && self.write_refusal().is_none()
+        !is_congested && self.refusal(Intent::Write).is_none()
     }
 
     pub(crate) fn has_work_for_member(&self) -> bool {
         let control = self.scopes.as_deref().and_then(Scoping::control);
-        let is_open = || !self.is_closed() && self.refusal_when_stopped().is_none();
+        let is_open = || !self.is_closed() && !self.exec.is_stopped;
         control.is_some_and(|control| control.has_work(|| self.may_follow()) && is_open())
     }
 

@@ -2,6 +2,7 @@
 
 use crate::clients::{Queue, Queued, ReplyMode, Session, State};
 use crate::exec::admit::queue::aborted_because;
+use crate::exec::admit::refusal::STOPPING;
 use crate::exec::commands::{Answered, NodeCommand, Outcome};
 use crate::exec::control::questions::Asking;
 use crate::exec::parse::command_table::Handler;
@@ -85,11 +86,11 @@ impl Shard {
         let mut questions = VecDeque::new();
         for queued in queue.iter() {
             questions.extend(self.run_queued(session, queued, reply));
-            if let Some(error) = self.refusal_when_stopped() {
+            if self.exec.is_stopped {
                 // A script was abandoned, and with it all that came before.
                 questions.clear();
                 reply.clear();
-                Encoder::new(reply, session.client.version).error(&error);
+                Encoder::new(reply, session.client.version).error(&STOPPING);
                 break;
             }
         }

@@ -1,8 +1,12 @@
-//! The simulator's deliberate mistakes with epochs. Without the feature `mutations` none of this runs.
+//! The simulator's deliberate mistakes in running a unit. Without the feature `mutations` none of this runs.
 
+use super::keys::Call;
 use crate::base::Mutation;
 use crate::shard::Shard;
+use bytes::BytesMut;
 use kevy_log::epochs::Records;
+use kevy_proto::ids::ShardId;
+use kevy_proto::resp::{Args, Encoder};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
@@ -42,6 +46,34 @@ impl Shard {
             return true;
         }
         false
+    }
+
+    /// Acknowledges a write's part in store `id` without running it, if this is such a mutant. Returns whether it has.
+    #[inline]
+    pub(super) fn skip_part_as_mutant(
+        &self,
+        id: ShardId,
+        call: Call<'_>,
+        out: &mut BytesMut,
+    ) -> bool {
+        let skips = self.env.is_mutant(Mutation::PartialWrite)
+            && call.command.is_write()
+            && id != self.env.map().owner_of_key(call.args.at(1));
+        if skips {
+            Encoder::new(out, call.version).ok();
+        }
+        skips
+    }
+
+    /// Drops the entries that the first key's store has borrowed, if this is such a mutant.
+    #[inline]
+    pub(super) fn lose_loans_as_mutant(&mut self, names: Args<'_>, keys: &[(usize, ShardId)]) {
+        if self.env.is_mutant(Mutation::LostEntries) {
+            let host = keys[0].1;
+            for (position, _) in keys.iter().filter(|(_, id)| *id != host) {
+                self.stores.get(host).keyspace.take(names.at(*position));
+            }
+        }
     }
 
     fn pin_for_a_while(&mut self) -> u64 {

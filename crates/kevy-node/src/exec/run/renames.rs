@@ -6,6 +6,7 @@
 use super::replica_window::ReplicaWindow;
 use crate::base::{Mutation, NodeEvent, Slot};
 use crate::clients::{Session, State};
+use crate::exec::Intent;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::replication::backlog_bytes;
 use crate::shard::Shard;
@@ -234,7 +235,9 @@ impl Shard {
 
     /// Whether pieces may be logged now. Under a pause the streams to replicas must stand still.
     pub(in crate::exec) fn may_stage(&self) -> bool {
-        self.write_refusal().is_none() && !self.clients.has_pause() && !self.is_shutting_down()
+        self.refusal(Intent::Write).is_none()
+            && !self.clients.has_pause()
+            && !self.is_shutting_down()
     }
 
     /// Copies the next piece of one session, or runs its request if its values are staged. Called

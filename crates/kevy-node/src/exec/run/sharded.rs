@@ -1,7 +1,6 @@
 //! Runs a command on several latched stores, through the engine's executor.
 
 use super::keys::Call;
-use crate::base::Mutation;
 use crate::clients::Asker;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -83,11 +82,7 @@ impl Shards for Latched<'_> {
         let (shard, call) = (&mut *self.shard, self.call.for_part());
         if self.is_flush {
             shard.stores.get(id).prepare_for_flush(shard.env.now());
-        } else if shard.env.is_mutant(Mutation::PartialWrite)
-            && call.command.is_write()
-            && id != shard.env.map().owner_of_key(call.args.at(1))
-        {
-            Encoder::new(out, call.version).ok();
+        } else if shard.skip_part_as_mutant(id, call, out) {
             return Ok(None);
         }
         shard.run_on(id, Call { args, ..call }, out)
@@ -119,11 +114,7 @@ impl Shards for Latched<'_> {
         let keyspace = &mut shard.stores.get(host).keyspace;
         keyspace.set_expiry_mode(mode);
         keyspace.set_rename_by_name(by_name);
-        if shard.env.is_mutant(Mutation::LostEntries) {
-            for (position, _) in keys.iter().filter(|(_, id)| *id != host) {
-                keyspace.take(names.at(*position));
-            }
-        }
+        shard.lose_loans_as_mutant(names, keys);
         ran
     }
 

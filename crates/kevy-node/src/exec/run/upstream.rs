@@ -70,7 +70,7 @@ impl Shard {
             && !self.stores.admission_elsewhere().is_congested
             && !self.stores.backpressure().is_on()
             && !self.is_closed()
-            && self.refusal_when_stopped().is_none()
+            && !self.exec.is_stopped
     }
 
     /// Applies one turn's share. Behind a slow script it applies nothing.

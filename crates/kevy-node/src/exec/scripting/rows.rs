@@ -4,6 +4,7 @@
 //! them out ([`Shard::run_script_command`](crate::shard::Shard)).
 
 use crate::exec::ControlMessage;
+use crate::exec::Intent;
 use crate::scripting::{LibraryChange, NO_SCRIPT, check_keys, digest_of};
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -227,7 +228,7 @@ impl Shard {
         &mut self,
         change: &LibraryChange,
     ) -> Result<(), ErrorReply> {
-        self.write_refusal().map_or(Ok(()), Err)?;
+        self.refusal(Intent::Write).map_or(Ok(()), Err)?;
         let mut logged = Vec::new();
         let adopted = self.scripts.adopt_library(change, &mut logged);
         self.stage_everywhere(&logged);

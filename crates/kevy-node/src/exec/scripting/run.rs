@@ -3,6 +3,7 @@
 //! What it changes is committed with its unit.
 
 use super::call::Active;
+use crate::exec::Intent;
 use crate::metrics::Failure;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -129,7 +130,7 @@ impl Shard {
             ));
         }
         if !self.exec.unit.is_admitted
-            && let Some(refusal) = self.write_refusal()
+            && let Some(refusal) = self.refusal(Intent::Write)
         {
             return Err(refusal);
         }

@@ -1,6 +1,7 @@
 //! `INFO shards` and `INFO members`, which Redis does not have.
 
 use super::{Total, section};
+use crate::exec::Intent;
 use crate::group::Group;
 use crate::shard::Shard;
 use kevy_config::AppendFsync;
@@ -8,7 +9,7 @@ use std::fmt::Write;
 
 /// A line for each shard. Commands count where they ran, keys where they are stored.
 pub(super) fn shards(shard: &Shard, total: &Total) -> String {
-    let refusal = shard.write_refusal();
+    let refusal = shard.refusal(Intent::Write);
     let code = refusal.as_ref().map_or("", |error| error.code());
     let (spread, moves) = (
         shard.env.spread(),
