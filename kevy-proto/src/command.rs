@@ -343,7 +343,7 @@ mod tests {
     use crate::resp::RequestBuffer;
 
     #[test]
-    fn any_of_several_options_may_name_a_key() {
+    fn the_last_store_or_storedist_option_gives_the_destination_key() {
         let keys = Keys::WithOption {
             first: 1,
             option: "store|storedist",

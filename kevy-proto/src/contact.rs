@@ -6,14 +6,14 @@ use core::time::Duration;
 /// The latest unbroken series of keep-alives in each direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Contact {
-    /// When the peer's first ping came, and its last.
+    /// When the peer's first and last pings arrived.
     pub(crate) heard: Option<(Instant, Instant)>,
     pub(crate) echoed: Option<Echoes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Echoes {
-    /// The peer's process ran at this time. It knows nothing of what an earlier one promised.
+    /// A time at which the peer's current process was running. That process knows nothing of an earlier one's promises.
     pub(crate) run: Instant,
     pub(crate) first_received: Instant,
     pub(crate) last_sent: Instant,

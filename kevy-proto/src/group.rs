@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_expected_member_accepts() {
+    fn an_addressee_matches_only_its_own_group_and_member() {
         let to = |group, name| Addressee::new(group, NodeId::new(name).ok());
         let own = to(GROUP, "eu/a");
         for (addressee, is_meant) in [

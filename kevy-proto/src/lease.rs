@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_needs_the_startup_wait_and_a_witness_of_every_quorum() {
+    fn recovery_needs_the_startup_wait_and_an_answer_from_a_member_of_every_quorum() {
         let recovers = |witnesses: &[bool], now| {
             heartbeats(5).can_recover(
                 Quorum::of_table(0, 5),

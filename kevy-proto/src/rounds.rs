@@ -17,8 +17,8 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// No round yet. `before`: the number before the first, which should not have been used by an earlier run. `limit`: how many are
-    /// remembered, at least 1.
+    /// Creates an empty record. `before` is the number before the first round, and should differ from those of earlier
+    /// runs. `limit` is how many rounds are remembered, at least 1.
     pub fn new(before: u64, limit: usize) -> Self {
         Self {
             last: before,

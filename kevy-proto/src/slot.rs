@@ -39,7 +39,7 @@ fn crc(bytes: &[u8]) -> u16 {
         let lookups = TABLES.iter().zip(mixed.to_le_bytes());
         lookups.fold(0, |sum, (table, byte)| sum ^ table[usize::from(byte)])
     });
-    // The lookups for the rest do not wait for each other either.
+    // The table lookups for the remaining bytes are independent too, so the CPU can overlap them.
     let (mut sum, mut carry) = (0, crc);
     for (byte, table) in rest.iter().zip(TABLES[..rest.len()].iter().rev()) {
         sum ^= table[usize::from((carry >> 8) as u8 ^ byte)];
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn four_shards_own_quarters() {
+    fn four_shards_own_a_quarter_of_the_slots_each() {
         let map = SlotMap::new(4);
         assert_eq!(map.range(ShardId(0)), 0..=4095);
         assert_eq!(map.range(ShardId(3)), 12288..=16383);

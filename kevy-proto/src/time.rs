@@ -26,7 +26,7 @@ impl Instant {
     /// ```
     #[inline]
     pub fn earliest(deadlines: &[Option<Self>]) -> Option<Self> {
-        // Shards ask in every turn. This stays in registers, where `into_iter().flatten().min()` copies the array around.
+        // This runs in every turn. It stays in registers, whereas `into_iter().flatten().min()` copies the array.
         deadlines
             .iter()
             .fold(None, |earliest, due| match (earliest, *due) {

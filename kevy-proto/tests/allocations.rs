@@ -17,7 +17,7 @@ fn allocated_bytes(work: impl FnOnce()) -> usize {
 }
 
 #[test]
-fn announcements_and_warm_decoders_allocate_nothing() {
+fn announced_lengths_and_reused_decoders_allocate_nothing() {
     assert!(allocated_bytes(|| drop(Vec::<u8>::with_capacity(4096))) >= 4096);
 
     let announced = b"*2147483647\r\n$536870912\r\nonly this came";

@@ -107,7 +107,7 @@ impl Backup {
             }
             begun => begun.map_err(fault)?,
         };
-        // The server closes the connection behind the mark, so the last bytes are held back until then.
+        // The server closes the connection after the EOF mark, so the last bytes are held back until then.
         let (mut held, mut bytes) = (Vec::new(), 0);
         while let piece @ [_, ..] = server.fill_buf().map_err(fault)? {
             held.extend_from_slice(piece);

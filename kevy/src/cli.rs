@@ -231,7 +231,7 @@ fn report(prefix: &str, faults: &[Fault]) {
         lines.push_str(&fault.to_string());
         lines.push('\n');
     }
-    // Nobody is left to tell if this fails; the exit code says it all the same.
+    // A failed write cannot be reported anywhere, and the exit code still signals the faults.
     let _ = io::stderr().write_all(lines.as_bytes());
 }
 
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn clap_finds_no_contradiction() {
+    fn the_clap_definition_is_consistent() {
         CommandLine::command().debug_assert();
     }
 

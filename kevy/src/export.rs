@@ -89,7 +89,7 @@ impl Export {
         if !self.is_to_stdout() && self.rdb.symlink_metadata().is_ok() {
             return Err(TransferError::Exists(self.rdb.clone()));
         }
-        // A lock makes the directory it is in.
+        // Check for data first, because taking the lock would create the directory.
         if !self.dir.join(LAYOUT_FILE).is_file() {
             return Err(TransferError::NoData(self.dir.clone()));
         }
@@ -168,7 +168,7 @@ pub(crate) fn write_new_file<T>(
 ) -> Result<T, TransferError> {
     let fault = TransferError::writing(path);
     let partial = partial_name(path);
-    // What an export that was interrupted has left is of no use.
+    // This overwrites any partial file that an interrupted export has left.
     let mut file = File::create(&partial).map_err(&fault)?;
     let written = if path.extension().is_some_and(|end| end == "gz") {
         let mut compressed = GzEncoder::new(&mut file, Compression::default());
@@ -181,7 +181,7 @@ pub(crate) fn write_new_file<T>(
     match written.and_then(|written| publish(&partial, path).map(|()| written)) {
         Ok(written) => Ok(written),
         Err(error) => {
-            // The first error is the one to tell.
+            // A failed cleanup is ignored, so that the original error is reported.
             let _ = fs::remove_file(&partial);
             Err(error)
         }
@@ -198,7 +198,7 @@ fn partial_name(path: &Path) -> PathBuf {
 /// Gives the file its name, unless that exists.
 fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
     let fault = TransferError::writing(path);
-    // A link is made only if nothing has the name; renaming would replace what came to be meanwhile.
+    // A hard link fails if the name exists, whereas a rename would replace a file that was created meanwhile.
     fs::hard_link(partial, path).map_err(&fault)?;
     fs::remove_file(partial).map_err(&fault)?;
     let parent = match path.parent() {
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_all_shards_are_written_but_for_those_whose_time_has_come() {
+    fn export_writes_the_unexpired_keys_of_all_shards() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("new.rdb");
         let keyspaces = vec![
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_came_to_be_meanwhile_stays() {
+    fn export_does_not_overwrite_an_existing_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("old.rdb");
         fs::write(&path, "old").unwrap();

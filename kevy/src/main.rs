@@ -26,7 +26,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     startup::signals::emulate_default_action();
     let task = cli::task();
-    // A server decides by the size of its heap.
+    // Tools always use huge pages. A server turns them on later, by the size of its heap.
     memory::allow_huge_pages(!matches!(task, Task::Serve(..)));
     match task {
         Task::Serve(configuration, file) => server::run(*configuration, file),

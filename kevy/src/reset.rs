@@ -37,7 +37,7 @@ impl Reset {
                 return ExitCode::FAILURE;
             }
         };
-        // It is done, whether or not anybody reads.
+        // The reset is complete, so a closed output is not an error.
         let _ = writeln!(io::stdout(), "{text}");
         ExitCode::SUCCESS
     }
@@ -47,7 +47,7 @@ impl Reset {
             path: self.dir.clone(),
             error,
         };
-        // A lock would leave a file in whatever directory was named.
+        // Check the directory before locking it, since the lock would leave a file in an unrelated one.
         let is_ours = |name: &String| {
             name == LAYOUT_FILE || is_shard_file(name) || STATE_FILES.contains(&&**name)
         };

@@ -190,14 +190,14 @@ fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
     };
     let mut disk = FileDisk::new(directory);
     if settings.persistence.history_seconds > 0 {
-        // Opening the directory meets the same faults, and reports them.
+        // Errors are ignored here, because opening the directory meets and reports the same ones.
         _ = block_on(kevy_log::history::adopt_superseded(&mut disk));
     }
     let journals = block_on(open_directory(&mut disk, &opener));
     journals.map_err(|fault| unusable(settings, &fault))
 }
 
-/// What a member of a cluster that elects its primary remembers of elections; nothing if this is none.
+/// Reads the stored election state, or returns `None` if this node is not in a group that elects.
 fn remember_elections(settings: &Settings) -> Result<Option<MemberConfig>, StartError> {
     if !settings.elects() {
         return Ok(None);
@@ -208,7 +208,7 @@ fn remember_elections(settings: &Settings) -> Result<Option<MemberConfig>, Start
     Ok(Some(MemberConfig::new(memory)))
 }
 
-/// What a member of a cluster with scopes remembers of them; nothing if this is none.
+/// Reads the stored state of scopes, or returns `None` if this node has no scopes.
 fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartError> {
     if !settings.has_scopes() {
         return Ok(None);
@@ -219,7 +219,7 @@ fn remember_scopes(settings: &Settings) -> Result<Option<ScopesConfig>, StartErr
     Ok(Some(ScopesConfig::new(memory)))
 }
 
-/// What a member of a cluster must not have forgotten.
+/// The stored election and scope state of a member.
 struct Memories {
     election: Option<MemberConfig>,
     scopes: Option<ScopesConfig>,

@@ -241,7 +241,7 @@ impl Pieces {
     }
 }
 
-/// A data directory, telling how much of it was read or written.
+/// A data directory that reports its reads and writes as progress.
 #[derive(Debug)]
 pub(crate) struct ToldDisk<'p> {
     disk: FileDisk,
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_comes_in_pieces() {
+    fn a_file_is_read_in_chunks() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, vec![b'x'; PIECE_BYTES + 5]).unwrap();

@@ -91,7 +91,7 @@ struct Bench {
     arguments: Arguments,
 }
 
-/// Something that gets a key.
+/// A client that can run `GET`.
 type Get = Box<dyn FnMut(&[u8]) -> KevyResult<Option<Vec<u8>>> + Send>;
 
 impl Bench {
@@ -174,7 +174,7 @@ fn key(number: usize) -> String {
     format!("key:{number}")
 }
 
-/// What was measured for one way of asking.
+/// The measurements for one kind of client.
 struct Row {
     latencies: Histogram<u64>,
     elapsed: Duration,

@@ -37,7 +37,7 @@ impl Verb {
     }
 }
 
-/// What is open on a connection.
+/// Whether a connection is in `MULTI`, and whether it watches keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Open {
     pub(crate) multi: bool,
@@ -65,11 +65,11 @@ impl Open {
 /// The transaction of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Bracket {
-    /// As the replies so far say.
+    /// The transaction state according to the replies so far.
     open: Open,
     /// What was open before the commands that are under way.
     before: Open,
-    /// Those of them that have no reply yet, sent or not.
+    /// The commands under way that have no reply yet, whether or not they were sent.
     unanswered: VecDeque<Verb>,
     is_abandoned: bool,
 }
@@ -94,12 +94,12 @@ impl Bracket {
         }
     }
 
-    /// Whether all that is open is to be closed before the next command.
+    /// Sets whether `MULTI` and `WATCH` must be ended before the next command.
     pub(crate) fn set_abandoned(&mut self, is_abandoned: bool) {
         self.is_abandoned = is_abandoned;
     }
 
-    /// What the next command will find open.
+    /// The transaction state that the next command will find.
     pub(crate) fn open(&self) -> Open {
         if self.is_abandoned {
             return Open::default();
@@ -124,13 +124,14 @@ impl Bracket {
         }
     }
 
-    /// Gives up the unanswered commands; gives the commands that close what they may have left open. Their replies mean nothing.
+    /// Abandons the unanswered commands, and returns those that end any transaction or watch that they opened. Their
+    /// replies can be ignored.
     pub(crate) fn settle(&mut self) -> impl Iterator<Item = &'static str> + use<> {
         let (at_most, kept) = (self.at_most(), self.open());
         (self.open, self.is_abandoned) = (kept, false);
         self.unanswered.clear();
         let discard = (at_most.multi && !kept.multi).then_some("DISCARD");
-        // Also after `DISCARD`, which does nothing if `MULTI` was refused.
+        // `UNWATCH` is sent even after `DISCARD`, which does nothing if `MULTI` was refused.
         let unwatch = (at_most.watch && !kept.watch && !kept.multi).then_some("UNWATCH");
         discard.into_iter().chain(unwatch)
     }
@@ -164,7 +165,7 @@ mod tests {
     const MULTI: (&str, &[&str]) = ("multi", &["OK"]);
 
     #[test]
-    fn what_unanswered_commands_open_or_were_to_close_is_closed() {
+    fn unanswered_multi_and_watch_are_undone_by_discard_and_unwatch() {
         assert_eq!(closing(&[("MULTI", &[])]), "DISCARD");
         assert_eq!(closing(&[("MULTI SET", &["OK"])]), "DISCARD");
         assert_eq!(closing(&[("WATCH GET", &["OK"])]), "UNWATCH");
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_call_opened_stays_open() {
+    fn a_transaction_opened_by_an_earlier_call_stays_open() {
         assert_eq!(closing(&[WATCH, ("WATCH", &[])]), "");
         assert_eq!(closing(&[WATCH, MULTI, ("SET UNWATCH", &[])]), "");
     }

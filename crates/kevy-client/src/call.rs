@@ -19,9 +19,9 @@ use crate::{KevyError, KevyResult};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It does not: a replica may serve it, and it may be sent again when its connection failed.
+    /// A read. A replica may serve it, and it may be retried after a connection failure.
     Read,
-    /// It may: only the writer serves it, and it is never sent twice.
+    /// A write. Only the writer serves it, and it is never sent twice.
     Write,
 }
 
@@ -40,9 +40,9 @@ enum Key {
 /// How long the server may take to answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// As the options say.
+    /// The timeout from the options.
     Usual,
-    /// So much more than the options say.
+    /// The timeout from the options, plus this time.
     Longer(Duration),
     /// As long as it takes.
     Forever,
@@ -64,7 +64,7 @@ pub struct Call {
     key: Key,
     access: Access,
     wait: Wait,
-    /// Why it is not to be sent.
+    /// Why the call is invalid and must not be sent, if it is.
     refusal: Option<&'static str>,
 }
 
@@ -126,7 +126,7 @@ assert_eq!(call.key_bytes(), Some(&b\"name\"[..]));")]
         self.arg(key)
     }
 
-    /// Adds a channel, which decides which shard the command goes to, and not which server: messages stay in one.
+    /// Adds a channel. It selects the shard, but unlike a key it does not select the server.
     #[must_use]
     pub(crate) fn channel(mut self, channel: &[u8]) -> Self {
         self.key = Key::Channel(self.request.args().len());
@@ -284,7 +284,7 @@ assert_eq!(call.words().at(0), b\"GET\");")]
         self.wait
     }
 
-    /// Bytes it takes on the way, about.
+    /// The approximate size of the encoded request.
     pub(crate) fn len_bytes(&self) -> usize {
         self.request.len_bytes()
     }
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_blocking_pops_are_seconds_and_never_0_by_accident() {
+    fn blocking_timeouts_are_sent_in_seconds_and_never_rounded_to_zero() {
         for (limit, text) in [
             (None, "0.000"),
             (Some(Duration::from_micros(1)), "0.001"),
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_key_is_the_key() {
+    fn a_call_is_routed_by_its_first_key_or_its_channel() {
         let call = Call::write("ZINTERCARD").count(2).keys(&[b"a", b"b"]);
         assert_eq!(call.key_bytes(), Some(&b"a"[..]));
         assert_eq!(Call::from_args(&["PING"]).unwrap().key_bytes(), None);

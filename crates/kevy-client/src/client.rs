@@ -76,7 +76,7 @@ transaction.incr(b\"n\").get(b\"n\");
 let replies = transaction.exec()?;")]
     pub fn multi(&mut self) -> KevyResult<Transaction<'_>> {
         let begun = self.call::<()>(&Call::write("MULTI"));
-        // Until the transaction is ended in good order: it may not even be dropped.
+        // The transaction counts as abandoned until it ends properly, since it could be leaked without being dropped.
         self.link.set_transaction_abandoned(true);
         begun?;
         Ok(Transaction::new(self))

@@ -1,6 +1,7 @@
 //! Examples of the documentation that need a server, a line each where they stand. They are compiled with the doc tests.
 
-/// What somebody does with a value of a type of this crate. The hidden function is async so that the code may `.await`.
+/// Builds a doc example that uses a value of one of this crate's types. The hidden function is `async`, so that the
+/// code may `.await`.
 macro_rules! example {
     ($name:ident: $type:expr, $($code:expr),+) => {
         concat!(
@@ -10,7 +11,7 @@ macro_rules! example {
     };
 }
 
-/// What needs no server: it is run with the doc tests.
+/// Builds a doc example that needs no server, and so runs with the doc tests.
 macro_rules! run_example {
     ($($code:expr),+) => {
         concat!(

@@ -302,7 +302,7 @@ impl<S: Socket> Link<S> {
         error
     }
 
-    /// The user learns of the error, and so that a closed connection's transaction is gone.
+    /// Records that an error reaches the user, who then knows that a closed connection's transaction is gone.
     fn reported(&mut self, error: KevyError) -> KevyError {
         if self.closed {
             self.bracket = Bracket::default();

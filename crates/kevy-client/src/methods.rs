@@ -428,7 +428,7 @@ pub(crate) use {
     client_methods, cluster_methods, read_write_methods, subscriber_methods, verb_methods,
 };
 
-/// What the expansions name.
+/// The items that the expanded macros refer to.
 pub(crate) mod prelude {
     pub(crate) use super::verb_methods;
     pub(crate) use crate::examples::example;

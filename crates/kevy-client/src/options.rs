@@ -1,4 +1,4 @@
-//! How patient a connection is, and which RESP it speaks.
+//! The timeouts and the RESP version of a connection.
 
 use crate::examples::run_example;
 use std::time::Duration;

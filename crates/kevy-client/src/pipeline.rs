@@ -22,12 +22,12 @@ pub const WINDOW_BYTES: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub struct Pipeline {
     calls: Vec<Call>,
-    /// The first mistake.
+    /// The error of the first invalid command.
     mistake: Option<crate::KevyError>,
 }
 
 impl Pipeline {
-    /// An empty one.
+    /// Creates an empty pipeline.
     #[doc = run_example!("assert!(Pipeline::new().is_empty());")]
     pub fn new() -> Self {
         Self::default()
@@ -66,7 +66,7 @@ assert_eq!(pipeline.len(), 1);")]
         self.calls.is_empty()
     }
 
-    /// What `fill` puts in.
+    /// Returns the commands that `fill` adds to a new pipeline.
     pub(crate) fn filled(fill: impl FnOnce(&mut Self)) -> KevyResult<Vec<Call>> {
         let mut pipeline = Self::new();
         fill(&mut pipeline);
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn windows_hold_what_fits_and_never_nothing() {
+    fn a_window_holds_as_many_commands_as_fit_and_at_least_one() {
         let small = Call::write("SET").key(b"k").arg("v");
         let large = Call::write("SET").key(b"k").arg("v".repeat(WINDOW_BYTES));
         assert_eq!(window::<Call>(&[]), 0);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_without_words_fails_the_pipeline() {
+    fn an_empty_command_fails_the_pipeline() {
         let filled = Pipeline::filled(|p| {
             p.cmd::<&str>(&[]).cmd(&["PING"]);
         });

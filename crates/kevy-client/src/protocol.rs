@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_asked_for_is_an_error_unless_one_listens() {
+    fn an_unsolicited_reply_is_an_error_except_for_a_subscriber() {
         let mut conversation = asked(1);
         conversation.handle_bytes(b":1\r\n:2\r\n");
         assert_eq!(conversation.poll_event().unwrap(), Some(number(1)));

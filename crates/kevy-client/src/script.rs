@@ -8,7 +8,7 @@ use kevy_proto::resp::Reply;
 use crate::cluster::redirect::{is_redirect, lacks_replicas, refusal};
 use crate::{Access, Call};
 
-/// The server checks whether it may write the key before it reads the time, which is none.
+/// A script whose write has an invalid time. The server checks whether it may write the key first, so nothing is ever written.
 const PROBE: &str = "return redis.pcall('PEXPIRE', KEYS[1] or '', 'probe')";
 
 /// Whether it is a script that may write. The `_RO` commands cannot.

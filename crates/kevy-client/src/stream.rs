@@ -76,7 +76,7 @@ impl Socket for Stream {
     }
 }
 
-/// A signal that interrupts a call is nobody's error.
+/// Retries a system call that a signal has interrupted.
 fn retrying(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
     loop {
         match call() {

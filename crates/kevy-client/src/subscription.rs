@@ -221,7 +221,7 @@ assert!(subscription.poll_event().is_some_and(|event| event.is_message()));")]
         };
         match PubsubEvent::read(&items)? {
             Some(event) => self.queue(event),
-            // A push of another kind is for nobody here.
+            // Pushes of other kinds are ignored.
             None if pushed => Ok(()),
             None => self.handle_reply(Event::Reply(Reply::Array(items))),
         }
@@ -291,8 +291,8 @@ assert!(!subscription.is_acknowledged());")]
     }
 }
 
-/// How many acknowledgements the end of subscriptions to `named` gives: one each; without names one for each that there is,
-/// and one if there is none.
+/// The number of confirmations for unsubscribing from `named`: one per name, or without names one per subscription, and
+/// at least one.
 fn due(named: &[&[u8]], held: &BTreeSet<Vec<u8>>) -> usize {
     if named.is_empty() {
         held.len().max(1)
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn unsubscribing_from_all_waits_for_each() {
+    fn unsubscribing_from_all_channels_waits_for_each_confirmation() {
         let mut subscription = Subscription::new();
         subscription.subscribe(&[b"a", b"b"]);
         for name in ["a", "b"] {
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_ends_the_waiting_and_nonsense_is_an_error() {
+    fn an_error_reply_ends_the_wait_and_a_malformed_reply_is_an_error() {
         let mut subscription = Subscription::new();
         subscription.subscribe(&[b"a"]);
         let refusal = Event::Reply(Reply::Error("ERR no".into()));

@@ -35,7 +35,7 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// `MULTI` has been answered.
+    /// Creates the transaction after the server has accepted `MULTI`.
     pub(crate) fn new(client: &'a mut Client) -> Self {
         Self {
             client,
@@ -185,11 +185,11 @@ transaction.discard()?;")]
 /// watched key has changed.
 pub(crate) fn outcome(mut replies: Vec<Reply>) -> KevyResult<Option<Vec<Reply>>> {
     let executed = replies.pop().ok_or(KevyError::Closed)?;
-    // What was wrong with a command says more than EXECABORT.
+    // A queued command's own error is more useful than `EXECABORT`.
     for reply in replies {
         no_error(reply)?;
     }
-    // The replies in it may be errors, and are the caller's to judge.
+    // Errors within the reply to `EXEC` are passed on to the caller.
     let executed = no_error(executed)?;
     if is_null(&executed) {
         return Ok(None);
@@ -201,7 +201,7 @@ impl Drop for Transaction<'_> {
     fn drop(&mut self) {
         if !self.ended && !self.client.is_closed() {
             self.end();
-            // Nobody is left to tell: a connection that fails here says so at its next use.
+            // `drop` cannot report an error. A broken connection reports it at its next use.
             let _: KevyResult<()> = self.client.call(&Call::write("DISCARD"));
         }
     }

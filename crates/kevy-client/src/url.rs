@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_spoken_is_refused_by_name() {
+    fn unsupported_url_features_are_named_in_the_error() {
         for url in [
             "mem://",
             "mem://a",

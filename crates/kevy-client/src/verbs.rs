@@ -471,7 +471,7 @@ macro_rules! for_each_verb_of_many_keys {
 pub(crate) use async_verbs;
 pub(crate) use {blocking_verbs, for_each_verb, for_each_verb_of_many_keys};
 
-/// What the tables name.
+/// The items that the tables of verbs refer to.
 pub(crate) mod prelude {
     pub(crate) use crate::{Call, Page};
     pub(crate) use kevy_proto::resp::options::{

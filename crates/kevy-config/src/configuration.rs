@@ -27,7 +27,7 @@ pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;
 pub struct Configuration {
     /// The settings.
     pub settings: Settings,
-    /// What does not keep the server from starting.
+    /// Problems that do not keep the server from starting.
     pub warnings: Vec<Fault>,
     /// A `redis.conf` has left `threads` to the machine, so the converted file does too.
     pub(crate) has_threads_of_machine: bool,
@@ -102,7 +102,7 @@ pub(super) fn is_file_name(text: &str) -> bool {
 }
 
 impl Draft {
-    /// Takes over a key of the TOML file that is no row: a list or a secret. False if it is none.
+    /// Applies a TOML key that is not in the table of directives: a list or a secret. Returns false for any other key.
     pub(super) fn set_list_or_secret(
         &mut self,
         key: (&str, &str),

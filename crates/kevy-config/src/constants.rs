@@ -109,7 +109,7 @@ pub struct Constant {
     pub is_percentage: bool,
 }
 
-/// What most of them have in common.
+/// The default values for the entries of `CONSTANTS`.
 const CONSTANT: Constant = Constant {
     name: "",
     value: "",

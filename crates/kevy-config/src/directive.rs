@@ -75,10 +75,10 @@ impl<S: Default> Directive<S> {
         }
     }
 
-    /// What `value`, written for one of the row's names, is in the row's own units.
+    /// Converts `value` from the unit of the given name or alias to the setting's own unit.
     pub fn in_own_units<'a>(&self, value: &'a str, name: &str) -> Cow<'a, str> {
         match value.parse::<i64>() {
-            // Pass a malformed number on unchanged, so that the parser reports it.
+            // Only a canonical number is converted. The next arm passes anything else on unchanged, for the parser to report.
             Ok(number) if self.is_in_other_units(name) && number.to_string() == value => {
                 number.saturating_mul(self.alias_factor).to_string().into()
             }
@@ -145,7 +145,7 @@ pub(super) fn sections() -> impl Iterator<Item = (&'static str, &'static str)> +
 /// The error for an attempt to change a fixed setting.
 pub(super) const RESTART: &str = "can't set immutable config";
 
-/// What most rows have in common.
+/// The default values for the rows of the settings table.
 const ROW: Directive<crate::internal::Settings> = Directive {
     section: "",
     key: "",
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_leads_to_one_row() {
+    fn every_name_resolves_to_exactly_one_setting() {
         let names = rows().flat_map(Row::names);
         assert!(distinct(names));
         assert!(distinct(rows().filter_map(Row::flag)));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_reads_what_it_writes_and_touches_no_other() {
+    fn each_setting_round_trips_and_changes_no_other() {
         let other_value = |row: &Directive| match row.kind {
             Kind::Integer { max: 10, .. } => "7",
             Kind::Integer { .. } => "77",

@@ -1,4 +1,4 @@
-//! What the settings for Sentinel clients and for forwarding demand.
+//! Validates the settings for Sentinel clients and for forwarding.
 
 use super::sources::Draft;
 
@@ -24,7 +24,7 @@ impl Draft {
         self.check_sentinel_port();
     }
 
-    /// Other members take no host that would break a line of `CLUSTER NODES`.
+    /// Refuses a host that would break a line of `CLUSTER NODES`, since other members would reject it.
     fn check_announce_host(&mut self) {
         let cluster = &self.settings.cluster;
         let Some(host) = cluster

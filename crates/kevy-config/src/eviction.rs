@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn tiny_lfu_is_a_policy_like_the_others() {
+    fn maxmemory_policy_accepts_and_reports_allkeys_tinylfu() {
         let mut all = Configuration::from(Settings::default());
         assert_eq!(
             set(&mut all, "maxmemory-policy", "ALLKEYS-tinylfu"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_get_bytes_or_a_part_of_maxmemory() {
+    fn maxmemory_clients_accepts_a_size_or_a_percentage() {
         let mut all = Configuration::from(Settings::default());
         for (value, shown, bytes) in [
             ("1mb", "1048576", 1 << 20),

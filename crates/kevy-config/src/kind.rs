@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn text_survives_toml() {
+    fn text_round_trips_through_toml() {
         let text = r#"C:\dir "x""#;
         let document = format!("key = {}", toml_string(text));
         let table = toml::de::DeTable::parse(&document).unwrap();

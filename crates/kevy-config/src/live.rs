@@ -92,12 +92,12 @@ impl Settings {
 
 /// What one name of a `CONFIG SET` stands for.
 enum Target {
-    /// With the name it was called by.
+    /// A directive, with the name or alias that the client used.
     Directive(Row, &'static str),
     Constant(&'static Constant),
 }
 
-/// What the pairs name. Names are judged before any value is, as in Redis.
+/// Resolves the setting names of a `CONFIG SET`. As in Redis, all names are checked before any value.
 fn targets(
     rows: &(impl Iterator<Item = Row> + Clone),
     pairs: &[[&[u8]; 2]],
@@ -310,7 +310,7 @@ mod tests {
         }
     }
 
-    /// Each text was read off redis-server 7.0.15, but for the last seven: Redis can do what they refuse.
+    /// The error texts are those of redis-server 7.0.15, except for the last seven, which refuse things that Redis supports.
     const REFUSALS: [(&[&str], &str, &str); 27] = [
         (
             &["maxmemory", "abc"],
@@ -467,14 +467,14 @@ mod tests {
     }
 
     #[test]
-    fn hidden_settings_are_shown_to_those_who_know_their_names() {
+    fn config_get_shows_hidden_settings_only_by_exact_name() {
         let settings = Settings::default();
         assert_eq!(value(&settings, "key-load-delay"), "0");
         assert_eq!(get(&settings, &["key-load*"]), []);
     }
 
     #[test]
-    fn a_lag_is_in_seconds_under_the_name_of_redis() {
+    fn the_replica_lag_is_in_seconds_under_its_redis_name() {
         let lag = |arguments: &[&str]| {
             let settings = set(arguments).unwrap().settings;
             let millis = settings.replication.min_replicas_max_lag_ms;

@@ -70,7 +70,7 @@ impl Settings {
         self.cluster.peers.is_some() && self.cluster.scopes.is_none()
     }
 
-    /// Whether other nodes may follow this one, or it them.
+    /// Whether this node takes part in replication, as a primary or as a replica.
     pub fn replicates(&self) -> bool {
         self.cluster.peers.is_some() || self.replication.role != ReplicationRole::Standalone
     }
@@ -85,7 +85,7 @@ impl Settings {
     }
 }
 
-/// What `[cluster]` demands of a member.
+/// Validates the `[cluster]` settings of a member.
 impl Draft {
     pub(super) fn check_membership(&mut self) {
         let names = ["cluster-node-id", "cluster-peers"];
@@ -131,7 +131,7 @@ impl Draft {
         }
     }
 
-    /// What else a member needs.
+    /// Validates the other settings that a member depends on.
     fn check_member(&mut self) {
         let names = ["cluster-peers", "appendonly"];
         if !self.settings.persistence.aof && !self.any_faulty(&names) {
@@ -145,7 +145,7 @@ impl Draft {
         self.check_scopes();
     }
 
-    /// What scopes need.
+    /// Validates the settings that scopes depend on.
     fn check_scopes(&mut self) {
         let names = ["cluster-scopes", "replication-role"];
         if self.settings.cluster.scopes.is_none() || self.any_faulty(&names) {
@@ -239,7 +239,7 @@ mod tests {
     const TABLE: &str = "peers = 'a@h:6204:6004,b@i:6204:6004,c@[::1]:6204:6004'";
 
     #[test]
-    fn a_member_has_a_name_and_a_table() {
+    fn node_id_and_peers_enable_elections_and_set_the_election_port() {
         let settings = resolve(&format!("node_id = 'b'\n{TABLE}")).unwrap();
         assert!(settings.elects() && settings.replicates());
         let membership = settings.membership().unwrap().unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn follow_names_scopes_and_only_a_reader_may_be_a_replica() {
+    fn follow_must_name_known_scopes_and_a_scope_writer_cannot_be_a_replica() {
         let member = |id: &str, more: &str| {
             resolve(&format!(
                 "node_id = '{id}'\n{TABLE}\nscopes = 'x:=a|b, y:=a'\n{more}"
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn members_with_scopes_elect_nobody() {
+    fn scopes_turn_off_the_election_of_a_single_primary() {
         let text = format!("node_id = 'b'\nscopes = 'p:=a|b, q:=c'\n{TABLE}");
         let settings = resolve(&text).unwrap();
         assert!(settings.has_scopes() && settings.replicates() && !settings.elects());

@@ -1,4 +1,4 @@
-//! What `[metrics] listen` demands.
+//! Validates `[metrics] listen`.
 
 use super::sources::Draft;
 

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shard_has_its_upstream() {
+    fn the_upstream_port_of_a_shard_is_the_base_port_plus_its_number() {
         let mut settings = Settings::default();
         assert_eq!(settings.upstream_of(0), None);
         settings.replication.upstream = Some("[::1]:65534".into());
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_connect_beyond_the_clients_port_unless_told_otherwise() {
+    fn the_replication_port_defaults_to_an_offset_from_the_client_port() {
         let mut settings = Settings::default();
         assert_eq!(settings.replication_port_base(), 16_004);
         settings.replication.listen_port_base = 7000;

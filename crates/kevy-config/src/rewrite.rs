@@ -43,7 +43,7 @@ impl Settings {
     }
 }
 
-/// `before` is what the file gives if the machine has as many cores as there are threads.
+/// Whether a setting has to be written. `before` is what the file gives on a machine with as many cores as threads.
 pub(super) fn must_write(row: Row, wanted: &Settings, before: &Settings) -> bool {
     row.toml_text(wanted) != row.toml_text(before)
         || (row.name == "threads" && wanted.launch.overrides_threads)

@@ -260,7 +260,7 @@ pub struct Cluster {
     pub elect_port_base: u16,
     /// The table of scopes as it was given; see [`Settings::scopes`].
     pub scopes: Option<String>,
-    /// What becomes of what a fallback has accepted.
+    /// What happens to a scope that a fallback has written, when its writer returns.
     pub handback: HandbackChoice,
     /// The scopes to follow as a reader, as they were given; see [`Settings::duties`].
     pub follow: Option<String>,
@@ -309,7 +309,7 @@ pub struct Persistence {
     pub auto_aof_rewrite_percentage: u32,
     /// Below this size the log is left alone, in bytes.
     pub auto_aof_rewrite_min_size: u64,
-    /// When snapshots are due besides.
+    /// The save points at which additional snapshots are taken.
     pub save: Vec<SavePoint>,
     /// The files of Redis in `dir` that a first start loads; the first that exists counts.
     pub redis_files: Vec<String>,

@@ -89,7 +89,7 @@ impl Draft {
         }
     }
 
-    /// Notes that a directive cannot be what was `found`.
+    /// Records a fault for a directive's invalid value.
     pub(super) fn refuse(&mut self, row: Row, name: &str, found: &str, origin: Origin) {
         self.faulty.push(row.name);
         let problem = format!("{name} cannot be {found}");
@@ -142,7 +142,7 @@ impl Draft {
             || "unset it; docs/CONFIGURATION.md lists the variables".into(),
             |near| format!("did you mean KEVY_{near}?"),
         );
-        // No fault: Kubernetes sets such variables for a service named kevy-primary.
+        // This is only a warning, because Kubernetes sets such variables for a service named `kevy-primary`.
         self.warn(origin, "unknown environment variable".into(), &advice);
     }
 

@@ -95,7 +95,7 @@ impl Draft {
     }
 }
 
-/// What `[replication]` demands.
+/// Validates the `[replication]` settings.
 impl Draft {
     fn check_replication(&mut self) {
         let replication = &self.settings.replication;
@@ -110,7 +110,7 @@ impl Draft {
         }
         let (is_replica, elects) = (role == ReplicationRole::Replica, self.settings.elects());
         let names = ["replication-upstream", "replication-role"];
-        // Among members the election or the scopes say who follows whom: a role is only a wish.
+        // In a group, the election or the scopes decide who follows whom, whatever role is configured.
         let is_reader = is_replica && self.settings.has_scopes();
         if has_upstream != is_replica && !elects && !is_reader && !self.any_faulty(&names) {
             let (has, needs) = if is_replica {

@@ -29,7 +29,7 @@ pub enum Effect {
     CatchUp {
         /// The epoch.
         epoch: Epoch,
-        /// What is missing still.
+        /// The data that is still missing.
         missing: Vec<Missing>,
     },
     /// Begin the branch of this epoch on all shards, and accept writes.

@@ -23,7 +23,7 @@ pub struct Reconfiguration {
     down_after: Duration,
     list: MemberList,
     is_durable: bool,
-    /// By then every lease and candidacy under an earlier version has ended.
+    /// The time by which every lease and candidacy under an earlier member list has ended.
     settled_at: Instant,
     is_ready: bool,
     /// The last status of each member and its time, in the order of the table.
@@ -39,7 +39,7 @@ pub enum Change {
     None,
     /// The setting takes effect when these members run with it, and have caught up.
     Pending(Vec<NodeId>),
-    /// These members have a third list.
+    /// These members have a `peers` setting that matches neither this member's nor the group's list.
     Conflict(Vec<NodeId>),
     /// The setting is refused, because it differs in more than one member.
     Refused,
@@ -151,8 +151,8 @@ impl Reconfiguration {
         status
     }
 
-    /// The one member of the group that the setting of the member at place `to` lacks. If that has lost its directory, it has no
-    /// address for it.
+    /// The group member that is missing from the `peers` setting of member `to`, which has no address for it after
+    /// losing its directory.
     pub fn missing_from(&self, to: usize) -> Option<&Member> {
         let configured = self.heard[to].as_ref()?.0.configured;
         let list = &self.list;

@@ -7,7 +7,7 @@ use std::time::Duration;
 const THREADS: u64 = 4;
 const LOOKUPS: u64 = 50_000;
 
-/// What the cache spares.
+/// The expensive computation that the cache avoids.
 fn compute(number: u64) -> Vec<u8> {
     number.to_string().repeat(100).into_bytes()
 }

@@ -28,7 +28,7 @@ impl Stop {
     }
 }
 
-/// Starts the thread that removes keys whose time has come.
+/// Starts the thread that removes keys that have expired.
 ///
 /// # Errors
 /// If the system has no thread to give.
@@ -41,7 +41,7 @@ pub(crate) fn reaper(
         .name("kevy-reaper".to_owned())
         .spawn(move || {
             while !stop.wait(interval) {
-                // A little at a time, so that nobody waits for long for a lock.
+                // Expire keys in small batches, so that no caller waits long for a lock.
                 while core.expire(core.config.reaper_samples) && !stop.wait(Duration::ZERO) {}
             }
         })

@@ -19,7 +19,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub struct Call {
     request: RequestBuffer,
-    /// Why it is not to be run.
+    /// Why the call is invalid and must not run, if it is.
     refusal: Option<&'static str>,
 }
 

@@ -1,4 +1,4 @@
-//! What a store is to be: builders over defaults.
+//! The configuration of a store, with builder methods.
 
 mod members;
 
@@ -44,7 +44,7 @@ pub enum AppendFsync {
     Never,
 }
 
-/// What a store is to be. Begins as a store in memory that keeps everything.
+/// The configuration of a store. The default is an in-memory store without eviction.
 ///
 /// ```
 /// use kevy_embedded::{Config, EvictionPolicy, Store};
@@ -379,8 +379,8 @@ impl Config {
         self
     }
 
-    /// How many bytes of what was written last a store with [`Config::with_embed_writer`] keeps for replicas that lag or come again
-    /// (256 MiB, taken as they come). Who needs more gets a snapshot.
+    /// How many bytes of recent writes a store with [`Config::with_embed_writer`] keeps for replicas that lag or
+    /// reconnect (256 MiB, allocated on demand). A replica that is further behind gets a snapshot.
     ///
     /// ```
     /// use kevy_embedded::{Config, Store};
@@ -398,7 +398,7 @@ impl Config {
         self
     }
 
-    /// What cannot be wanted together.
+    /// Refuses an invalid replica id, and settings that conflict with each other.
     ///
     /// # Errors
     /// [`KevyError::InvalidInput`], [`KevyError::Unsupported`].

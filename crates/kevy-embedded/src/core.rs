@@ -32,8 +32,8 @@ use std::time::{Duration, Instant};
 const IDLE_CLAIM_INTERVAL: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// The stores, by their addresses, in whose transactions this thread is. Never dropped, and so still there when a thread ends
-    /// that uses a store to the last; it holds no memory while the thread is in none.
+    /// The addresses of the stores in which this thread has an open transaction. It has no destructor, so other
+    /// thread-local destructors can still use a store. It holds no memory outside of transactions.
     static IN_TRANSACTION: RefCell<ManuallyDrop<Vec<usize>>> =
         const { RefCell::new(ManuallyDrop::new(Vec::new())) };
 }
@@ -56,7 +56,7 @@ pub(crate) struct Core {
     is_closed: AtomicBool,
 }
 
-/// Locks, whatever happened to who held it before: what a panic of a caller can leave behind is undone by then.
+/// Locks a mutex and ignores poisoning, since the changes of a panicking caller have been rolled back by then.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -67,7 +67,7 @@ pub(crate) fn random() -> u64 {
 }
 
 impl Core {
-    /// A store as `config` says, whose threads have not begun.
+    /// Opens a store as `config` says, without starting its threads.
     ///
     /// # Errors
     /// If that is not possible.
@@ -84,7 +84,7 @@ impl Core {
             None => ExpiryMode::Remove,
         };
         let clock = Clock::start();
-        // The process may change its working directory later.
+        // The path is made absolute now, since the process may change its working directory later.
         let directory = config
             .data_dir
             .as_ref()
@@ -143,7 +143,7 @@ impl Core {
         self.member.is_some() || self.scopes.is_some() || self.replica_needs_values()
     }
 
-    /// The same for replicas alone. Such a replica cannot apply a scoped effect either.
+    /// Whether some replica cannot apply derived effects. It cannot apply scoped effects either.
     #[inline]
     pub(crate) fn replica_needs_values(&self) -> bool {
         self.writer.as_deref().is_some_and(Writer::needs_values)
@@ -174,7 +174,7 @@ impl Core {
         let began = Instant::now();
         let mut ran = self.run(command, args)?;
         let timeout = ran.wait.as_ref().and_then(|wait| wait.timeout);
-        // What no clock can count to is for ever.
+        // A timeout too large for the clock means no timeout.
         let deadline = timeout.and_then(|timeout| began.checked_add(timeout));
         let (mut request, claims) = (None, claims_idle_entries(args));
         while let Some(wait) = ran.wait.take() {
@@ -211,7 +211,7 @@ impl Core {
         let settled = self.settle(held);
         self.wait(&seen)?;
         let ran = ran?;
-        // A disk that fails does not keep anybody from reading what is durable.
+        // A failing disk refuses only writes. Durable data can still be read.
         if command.is_write() {
             settled?;
             self.confirm(&writes)?;
@@ -241,7 +241,7 @@ impl Core {
         }
     }
 
-    /// What was done under the locks is over: it counts.
+    /// Commits the changes made under the locks, and releases them.
     ///
     /// # Errors
     /// If it could not be made durable although it is to be.
@@ -255,7 +255,7 @@ impl Core {
         self.wait(&gate)
     }
 
-    /// What was done so far under the locks counts, and more is to come. Gives what a reply has to wait for.
+    /// Commits the changes made so far, and keeps the locks. Returns what a reply has to wait for.
     pub(crate) fn settle_within(&self, held: &mut Held<'_>) -> Gate {
         let mut gate = Gate::default();
         let (writer, member) = (self.writer.as_deref(), self.member.as_deref());
@@ -278,8 +278,8 @@ impl Core {
         self.log.as_ref().map_or(Ok(()), |log| log.wait(gate))
     }
 
-    /// Whether a command of a transaction would let a shard grow that has no memory left. Nothing is evicted: it could not be
-    /// brought back.
+    /// Whether a command in a transaction would grow a shard that is out of memory. Nothing is evicted, since a
+    /// rollback could not undo that.
     pub(crate) fn is_full(&self, held: &mut Held<'_>, command: &Command) -> bool {
         let limit_bytes = self.memory_limit_bytes();
         let grows = limit_bytes > 0 && command.flags.contains(Flags::DENYOOM);
@@ -354,7 +354,7 @@ impl Core {
         Ok(())
     }
 
-    /// Ends the service: whoever waits is told.
+    /// Closes the store, and wakes all blocked callers.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
         self.waiters.wake();
@@ -378,7 +378,7 @@ impl Core {
 
     // ---- time ----------------------------------------------------------------------------------------------------
 
-    /// Removes keys whose time has come, on each shard at most `samples`. Says whether more are due.
+    /// Removes keys that have expired, on each shard at most `samples`. Says whether more are due.
     pub(crate) fn expire(&self, samples: usize) -> bool {
         if self.check_writable().is_err() {
             return false;
@@ -393,14 +393,14 @@ impl Core {
                 let (keyspace, effects) = (&mut shard.keyspace, &mut shard.effects);
                 is_more_due |= keyspace.expire_due(now, samples, effects);
             }
-            // What has expired is gone for everybody, durable or not.
+            // A log failure is ignored, since expired keys are invisible whether or not their removal is durable.
             let _ = self.settle(held);
         }
         is_more_due
     }
 }
 
-/// Takes the thread's mark away.
+/// A guard that marks the thread as being in a transaction until it is dropped.
 #[derive(Debug)]
 pub(crate) struct TransactionMark(usize);
 

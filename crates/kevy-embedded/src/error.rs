@@ -71,16 +71,16 @@ pub enum KevyError {
     /// Any other refusal of a command, in the server's words.
     #[error("{0}")]
     Command(String),
-    /// A command replied with another type than its method gives: not for a caller to mend.
+    /// A command's reply had an unexpected type. This is a bug in kevy, not in the caller.
     #[error("{0}")]
     Unexpected(String),
     /// An argument that no store would accept.
     #[error("invalid input: {0}")]
     InvalidInput(String),
-    /// A store inside of a process does not do that.
+    /// An embedded store does not support the operation.
     #[error("unsupported: {0}")]
     Unsupported(String),
-    /// The caller's own reason to give a transaction up: [`Store::atomic`](crate::Store::atomic) makes nothing of it.
+    /// The caller's own reason to abort a transaction. [`Store::atomic`](crate::Store::atomic) does not interpret it.
     #[error("aborted: {0}")]
     Aborted(String),
     /// The log cannot be written: writes are refused until it can. If it happens while a write waits to be durable, that
@@ -96,7 +96,7 @@ pub enum KevyError {
     Locked {
         /// The directory.
         path: String,
-        /// Its owner.
+        /// The id of the process that holds the lock.
         pid: String,
     },
     /// The operating system refused.
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_commands_refuse_is_read_back_from_its_text() {
+    fn command_errors_are_parsed_back_from_their_text() {
         for error in [
             KevyError::WrongType,
             KevyError::NotInteger,

@@ -1,7 +1,7 @@
 //! Every order in which threads can meet at [`waiters`](crate::waiters), gone through by loom: a lost wake-up would be a deadlock, which it
 //! reports.
 
-/// What `waiters` is built of here.
+/// loom's versions of the synchronization primitives that `waiters` uses.
 mod primitives {
     pub(super) use loom::sync::atomic::AtomicUsize;
     pub(super) use loom::sync::{Condvar, Mutex, MutexGuard};
@@ -71,16 +71,16 @@ fn explore(pushing: usize, pushes_each: usize, popping: usize) {
 }
 
 #[test]
-fn who_waits_gets_what_one_thread_writes() {
+fn a_blocked_thread_gets_the_element_that_another_pushes() {
     explore(1, 2, 1);
 }
 
 #[test]
-fn of_two_who_wait_each_gets_one() {
+fn two_blocked_threads_get_one_element_each() {
     explore(1, 2, 2);
 }
 
 #[test]
-fn who_waits_gets_what_either_of_two_threads_writes() {
+fn a_blocked_thread_gets_an_element_from_either_of_two_writers() {
     explore(2, 1, 1);
 }

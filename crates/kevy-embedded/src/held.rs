@@ -36,11 +36,11 @@ pub(crate) struct Held<'a> {
     others: Vec<Guard<'a>>,
     /// These effects are logged first, in this order, because some of them read keys of other shards.
     ordered: Vec<Prefix>,
-    /// Changes counted on all of them when they were locked.
+    /// The total change count of the held shards when they were locked.
     changes_before: u64,
     /// The locks were taken for a read. Set only under `Always`.
     pub(crate) is_read: bool,
-    /// When whatever is done took place.
+    /// The time at which the commands under these locks run.
     pub(crate) now: Now,
 }
 
@@ -55,12 +55,12 @@ impl<'a> Held<'a> {
         others: impl Iterator<Item = usize>,
     ) -> KevyResult<Self> {
         let held = Self::lock_even_if_closed(core, first, others)?;
-        // Who ends the store has waited for us, or we see that it did.
+        // Checked under the locks, so that a concurrent close either waits for this call or is seen by it.
         core.check_open()?;
         Ok(held)
     }
 
-    /// The same for the member, which hands its scopes over after the end.
+    /// Locks the shards even if the store is closed, because a member hands its scopes over after that.
     pub(crate) fn lock_even_if_closed(
         core: &'a Core,
         first: usize,
@@ -120,9 +120,9 @@ impl<'a> Held<'a> {
             .sum()
     }
 
-    /// At least the length of their entry.
+    /// An upper bound on the length of the effects' log entry.
     pub(crate) fn entry_bytes(&self) -> usize {
-        /// The kind of an entry, and the longest count.
+        /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
         HEAD_BYTES + self.effect_bytes()
     }
@@ -177,7 +177,7 @@ impl<'a> Held<'a> {
             })
     }
 
-    /// Logs the effects that the held shard `index` has so far before all effects that are ordered later, or never.
+    /// Orders the effects that shard `index` has so far before all effects that are not ordered yet.
     pub(crate) fn order_effects(&mut self, index: usize) {
         let position = self.shards().position(|(held, _)| held == index);
         let prefix = position.and_then(|position| self.prefixes().nth(position));

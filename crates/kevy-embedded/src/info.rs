@@ -19,11 +19,11 @@ use crate::writer::WriterInfo;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Info {
-    /// Over how many locks the keys are placed.
+    /// The number of shards, each with its own lock.
     pub shards: usize,
-    /// Number of keys, those included whose time has come and that nobody removed yet.
+    /// The number of keys, including expired ones that are not removed yet.
     pub keys: usize,
-    /// Number of keys that will go by themselves.
+    /// The number of keys with an expiry.
     pub expiring_keys: usize,
     /// An estimate of the memory that keys and values take, in bytes.
     pub used_memory_bytes: usize,
@@ -37,11 +37,11 @@ pub struct Info {
     pub evicted_keys: u64,
     /// Changes since the store was opened.
     pub changes: u64,
-    /// What the files are like, if there are any.
+    /// The state of the log, if the store is persistent.
     pub log: Option<LogInfo>,
-    /// How following is going, if the store follows a server.
+    /// The state of replication, if the store is a replica.
     pub replica: Option<ReplicaInfo>,
-    /// Who follows the store, if somebody may.
+    /// The store's replicas, if it accepts any.
     pub writer: Option<WriterInfo>,
 }
 

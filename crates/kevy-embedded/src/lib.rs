@@ -62,7 +62,7 @@ mod verbs;
 mod waiters;
 mod writer;
 
-/// What [`waiters`] is built of.
+/// The synchronization primitives that [`waiters`] uses.
 mod primitives {
     pub(super) use std::sync::atomic::AtomicUsize;
     pub(super) use std::sync::{Condvar, Mutex, MutexGuard};

@@ -98,7 +98,7 @@ impl PubSub {
         Subscription { queue }
     }
 
-    /// Hands a message to everybody who wants it: once for each name or pattern that fits. Gives how often.
+    /// Delivers a message once for each matching channel or pattern subscription. Returns the number of deliveries.
     pub(crate) fn publish(&self, channel: &[u8], payload: &[u8]) -> usize {
         let mut count = 0;
         lock(&self.listeners).retain(|listener| {
@@ -125,7 +125,7 @@ impl PubSub {
         count
     }
 
-    /// Nothing more will come.
+    /// Ends all subscriptions.
     pub(crate) fn close(&self) {
         for listener in lock(&self.listeners).drain(..) {
             if let Some(queue) = listener.queue.upgrade() {

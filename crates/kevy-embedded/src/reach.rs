@@ -10,11 +10,11 @@ use kevy_proto::slot::SlotMap;
 /// The shards that a command needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
-    /// This one.
+    /// One shard.
     One(usize),
-    /// These, in order.
+    /// Several shards, in order.
     Owners(Vec<usize>),
-    /// All of them.
+    /// All shards.
     Each,
 }
 
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_need_the_owners_of_their_keys() {
+    fn a_command_locks_the_shards_that_own_its_keys() {
         assert_eq!(reach(&["get", "foo"]), Reach::One(2));
         assert_eq!(reach(&["mset", "foo", "1", "{foo}b", "2"]), Reach::One(2));
         assert_eq!(reach(&["rename", "a", "b"]), Reach::Owners(vec![0, 3]));

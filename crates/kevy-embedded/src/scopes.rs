@@ -18,7 +18,7 @@ pub(crate) struct Scopes {
 }
 
 impl Scopes {
-    /// What `config` says, if it says anything.
+    /// Parses the scopes in `config`, if it has any.
     ///
     /// # Errors
     /// What is wrong with it.
@@ -56,7 +56,7 @@ impl Scopes {
             || rows.any(|row| row.writer == own && row.fallback.is_some())
     }
 
-    /// Whether the keys of a command that writes are this member's to write. One without keys concerns what is here.
+    /// Checks that this member is the writer of a command's keys. A command without keys affects only local data.
     ///
     /// # Errors
     /// Who writes them.

@@ -1,4 +1,4 @@
-//! One part of the keys, and the run of a command on it. Who holds its lock calls.
+//! One shard of the keys, and running a command on it. The caller holds the shard's lock.
 
 use crate::config::Config;
 use crate::core::random;
@@ -15,11 +15,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// How many keys one command may evict to make room for itself; what is missing then is left to the next ones.
 const EVICTIONS_PER_COMMAND: usize = 1000;
 
-/// One part of the keys.
+/// One shard of the store's keys.
 #[derive(Debug)]
 pub(crate) struct Shard {
     pub(crate) keyspace: Keyspace,
-    /// What was done and is not settled.
+    /// The effects that are not committed yet.
     pub(crate) effects: Effects,
     /// The buffer in which a call's effects go to this shard's lane.
     pub(crate) staged: Records,
@@ -43,7 +43,7 @@ pub(crate) enum Walk {
     Replicas,
 }
 
-/// What a command gave.
+/// The result of a command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     /// Its reply, in RESP3.
@@ -53,7 +53,7 @@ pub(crate) struct Ran {
 }
 
 impl Shard {
-    /// `count` empty ones that form a store as `config` says; `wants_effects` as for [`Shard::new`].
+    /// Creates the `count` empty shards of a store. `wants_effects` is as for [`Shard::new`].
     pub(crate) fn all(
         config: &Config,
         count: u16,
@@ -69,7 +69,7 @@ impl Shard {
         (0..count).map(shard).collect()
     }
 
-    /// An empty one; `wants_effects` if they are to be kept until they are settled.
+    /// Creates an empty shard. With `wants_effects`, effects are kept until they are committed.
     fn new(seed: u64, partition: Partition, mode: ExpiryMode, wants_effects: bool) -> Self {
         let mut keyspace = Keyspace::with_partition(seed, partition);
         keyspace.set_expiry_mode(mode);

@@ -17,7 +17,7 @@ use kevy_proto::slot::SlotMap;
 struct Locked<'a, 'b> {
     held: &'a mut Held<'b>,
     request: Request<'a>,
-    /// Those of a run with loans, until they are passed to the shards of their keys.
+    /// The effects of a command with borrowed keys, until they are passed to the shards that own those keys.
     effects: Effects,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn run(
     Ok(Ran { reply, wait: ran? })
 }
 
-/// A transaction may lack a shard. That must show before any entry is lent.
+/// Checks that a transaction holds all shards that the command needs, before any key is borrowed.
 fn check_locks(held: &mut Held<'_>, plan: &Plan, request: Request<'_>) -> KevyResult<()> {
     let Request {
         command,

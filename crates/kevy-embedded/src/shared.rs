@@ -7,7 +7,7 @@ use crate::log;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
-/// What ends with the last handle.
+/// The state that is shut down when the last handle is dropped.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) core: Arc<Core>,
@@ -17,15 +17,15 @@ pub(crate) struct Shared {
 
 #[derive(Debug, Default)]
 struct Threads {
-    /// That of the log, which ends last.
+    /// The log's thread, which ends last.
     workers: Mutex<Vec<JoinHandle<()>>>,
     others: Mutex<Vec<JoinHandle<()>>>,
-    /// Those that serve replicas and followers, which end when nobody writes any more.
+    /// The threads that serve replicas and followers. They end after writes have stopped.
     writers: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl Shared {
-    /// Of a store that has not begun.
+    /// Creates the state of a store whose threads are not started yet.
     pub(crate) fn new(core: Arc<Core>) -> Self {
         Self {
             core,
@@ -47,7 +47,7 @@ impl Shared {
             lock(&self.threads.writers).push(thread);
         }
         if let Some(replica) = &core.replica {
-            // The primary says when a key goes.
+            // A replica needs no reaper, since its primary expires the keys.
             let follower = replica.start(Arc::clone(core))?;
             lock(&self.threads.others).push(follower);
         } else if let Some(interval) = core.config.reaper_interval {
@@ -57,7 +57,7 @@ impl Shared {
         Ok(())
     }
 
-    /// That of the log: before it nothing becomes durable.
+    /// Starts the log's thread, without which nothing becomes durable.
     pub(crate) fn start_worker(&self) -> KevyResult<()> {
         if let Some(log) = &self.core.log {
             let worker = log::start_worker(Arc::clone(&self.core), Arc::clone(log))?;
@@ -66,7 +66,7 @@ impl Shared {
         Ok(())
     }
 
-    /// That which serves replicas.
+    /// Starts the thread that serves replicas.
     pub(crate) fn start_writer(&self) -> KevyResult<()> {
         if let Some(writer) = &self.core.writer {
             let thread = writer.start(Arc::clone(&self.core))?;
@@ -75,7 +75,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Ends the store, once; who comes second waits for the first.
+    /// Shuts the store down once. A concurrent caller waits for the first.
     ///
     /// # Errors
     /// If something could not be made durable.
@@ -85,7 +85,7 @@ impl Shared {
         if let Some(replica) = &self.core.replica {
             replica.stop();
         }
-        // Nothing is written any more when the log ends: who holds a shard now is waited for.
+        // Wait for all users of the shards first, so that nothing is written after the log closes.
         join(&self.threads.others);
         for index in 0..self.core.shards.len() {
             drop(self.core.lock_shard(index));
@@ -102,7 +102,7 @@ impl Shared {
     }
 }
 
-/// Waits for threads to end. One that panicked has said so.
+/// Joins threads. A panic is ignored, since it has already been printed.
 fn join(threads: &Mutex<Vec<JoinHandle<()>>>) {
     for thread in lock(threads).drain(..) {
         let _ = thread.join();

@@ -52,7 +52,7 @@ impl Store {
     /// If that is not possible.
     pub fn open(config: Config) -> KevyResult<Self> {
         let core = Arc::new(Core::open(config)?);
-        // From here on whatever fails ends what was begun.
+        // From here on, a failure drops `shared`, which stops the threads that were started.
         let shared = Shared::new(core);
         shared.start()?;
         Ok(Self {
@@ -151,7 +151,7 @@ impl Store {
         let shard = held.shard(owner)?;
         let found = shard.keyspace.string(key, now, &mut shard.effects);
         let value = found.map(|value| value.map(<[u8]>::to_vec));
-        // A disk that fails does not keep anybody from reading what is durable.
+        // A log failure is ignored, so that durable data stays readable while the disk fails.
         let _ = core.settle(held);
         core.wait(&seen)?;
         Ok(value?)
@@ -437,7 +437,7 @@ impl Store {
         log.map_or_else(OpenReport::default, |log| log.report.clone())
     }
 
-    /// Removes keys whose time has come, as the reaper would; says whether more are due. For
+    /// Removes keys that have expired, as the reaper would; says whether more are due. For
     /// [`Config::with_ttl_reaper_manual`].
     ///
     /// ```

@@ -1,4 +1,4 @@
-//! Several commands as one: nobody sees a part of them, and if they are given up nothing is left of them.
+//! Transactions: several commands that take effect atomically, or are rolled back.
 
 use crate::FromReply;
 use crate::call::Call;
@@ -40,7 +40,7 @@ const EXPIRED_AT_ONCE: usize = 1000;
 pub struct Transaction<'s> {
     core: &'s Core,
     held: Option<Held<'s>>,
-    /// What was at the keys that were changed.
+    /// The previous values of the changed keys, for a rollback.
     before: HashMap<Vec<u8>, Option<Detached>, RandomState>,
     writes: Writes,
     /// Under `Always`, the earlier writes that it can see.
@@ -49,7 +49,7 @@ pub struct Transaction<'s> {
 }
 
 impl<'s> Transaction<'s> {
-    /// Begins one over what `reach` says.
+    /// Begins a transaction that locks the shards in `reach`.
     pub(crate) fn begin(core: &'s Core, reach: &Reach) -> KevyResult<Self> {
         core.check_use(false)?;
         let mut held = core.hold(reach)?;
@@ -156,14 +156,14 @@ impl<'s> Transaction<'s> {
         decoded(&held.run(command, args, &reach)?)
     }
 
-    /// Rolls back, and waits until what it saw is durable: the caller's error may tell of that.
+    /// Rolls back, and waits until the data that was read is durable, since the caller's error may reveal it.
     pub(crate) fn abort(mut self) -> KevyResult<()> {
         let (core, seen) = (self.core, self.seen.take());
         drop(self);
         seen.map_or(Ok(()), |seen| core.wait(&seen))
     }
 
-    /// Everything counts.
+    /// Commits all changes of the transaction.
     pub(crate) fn commit(mut self) -> KevyResult<()> {
         match self.held.take() {
             Some(held) => self
@@ -175,7 +175,7 @@ impl<'s> Transaction<'s> {
     }
 }
 
-/// Whoever does not commit, for whatever reason, has done nothing.
+/// A transaction that is dropped without a commit is rolled back.
 impl Drop for Transaction<'_> {
     fn drop(&mut self) {
         let Some(mut held) = self.held.take() else {

@@ -1,5 +1,5 @@
-//! Threads that wait for something to come: one generation for the whole store, which every write moves on while anybody
-//! waits. Who waits then looks again.
+//! Threads blocked in a command. While any thread waits, each write advances one generation counter for the whole
+//! store, and the waiters check again.
 //!
 //! This file is compiled a second time, in tests, with a model checker's locks in place of std's ([`super::primitives`]): it then goes
 //! through every order in which threads can meet here.
@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// Who waits for writes.
+/// The threads that wait for writes.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     count: AtomicUsize,
@@ -17,7 +17,7 @@ pub(crate) struct Waiters {
     moved: Condvar,
 }
 
-/// One who waits, from before it looks for the first time.
+/// A waiting thread, registered before it first checks its keys.
 #[derive(Debug)]
 pub(crate) struct Waiter<'a> {
     waiters: &'a Waiters,
@@ -25,7 +25,7 @@ pub(crate) struct Waiter<'a> {
 }
 
 impl Waiters {
-    /// Somebody is about to look, and may wait then: writes from now on are not missed.
+    /// Registers a thread before it checks its keys, so that it misses no later write.
     pub(crate) fn enter(&self) -> Waiter<'_> {
         self.count.fetch_add(1, Ordering::SeqCst);
         Waiter {
@@ -34,7 +34,7 @@ impl Waiters {
         }
     }
 
-    /// Something was written.
+    /// Wakes the waiting threads after a write.
     #[inline]
     pub(crate) fn wake(&self) {
         if self.count.load(Ordering::SeqCst) > 0 {

@@ -22,7 +22,7 @@ fn threads_of_stores() -> Vec<String> {
     names.filter(|name| name.starts_with("kevy-")).collect()
 }
 
-/// Waits until there are so many.
+/// Waits until the given number of store threads exist.
 fn await_threads(count: usize) {
     let limit = Instant::now() + Duration::from_mins(1);
     while threads_of_stores().len() != count {
@@ -57,7 +57,7 @@ fn write_and_panic(store: &Store, number: usize) {
 /// Every thread ends by a panic; the last handle goes while one of them unwinds. Gives where replicas could connect.
 fn run(store: Store) -> SocketAddr {
     let address = store.embed_writer_addr().expect("a writer");
-    // The log, the writer and the reaper. A thread gives itself its name.
+    // These are the threads of the log, the writer and the reaper. Each sets its own name, so they appear with a delay.
     await_threads(3);
     let threads: Vec<_> = (0..THREADS)
         .map(|number| {
@@ -90,7 +90,7 @@ fn panics_in_every_thread_lose_nothing_and_leave_nothing_behind() {
         // Each increment and each transaction but the last of each thread is an entry.
         assert_eq!(reading.join().unwrap(), THREADS * (2 * LAST_ROUND - 1));
         assert!(TcpStream::connect(address).is_err(), "nobody listens");
-        // One that was waited for may be listed for a moment more.
+        // A joined thread may still be listed for a moment.
         await_threads(0);
 
         let store = Store::open(config).unwrap();

@@ -1,4 +1,4 @@
-//! A store with files: what it wrote is there again, whole or not at all, however it ended.
+//! Tests of persistence: each write survives whole or not at all, however the store ended.
 
 use kevy_embedded::{AppendFsync, Config, KevyError, KevyResult, Reply, Store};
 use kevy_engine::keyspace::Expiry;
@@ -76,7 +76,7 @@ fn fill(s: &Store) -> KevyResult<()> {
 }
 
 #[test]
-fn everything_is_there_again() {
+fn all_data_survives_a_reopen() {
     for (shards, fsync) in [
         (1, AppendFsync::EverySecond),
         (4, AppendFsync::EverySecond),
@@ -156,7 +156,7 @@ fn a_snapshot_is_of_one_moment_while_others_write() {
 }
 
 #[test]
-fn the_log_is_made_short_by_itself() {
+fn the_log_is_compacted_automatically() {
     let directory = directory();
     let config = Config::default().with_persist(&directory).with_shards(2);
     let s = Store::open(config.with_auto_aof_rewrite(100, 20_000)).unwrap();
@@ -226,7 +226,7 @@ fn a_directory_with_a_log_for_each_shard_is_converted() {
 }
 
 #[test]
-fn snapshots_end_while_threads_write_without_pause() {
+fn snapshots_complete_under_constant_writes() {
     for fsync in [AppendFsync::Always, AppendFsync::EverySecond] {
         let directory = directory();
         let config = Config::default().with_persist(&directory).with_shards(4);
@@ -255,7 +255,7 @@ fn snapshots_end_while_threads_write_without_pause() {
 }
 
 #[test]
-fn what_was_given_up_is_not_on_the_disk() {
+fn an_aborted_transaction_is_not_persisted() {
     let directory = directory();
     let s = open(directory.path(), 4);
     s.mset(&[(b"a", b"1"), (b"b", b"1"), (b"c", b"1")]).unwrap();
@@ -306,7 +306,7 @@ fn writes_until_it_is_killed() {
 }
 
 #[test]
-fn a_killed_process_has_lost_nothing_that_it_told_and_left_nothing_half() {
+fn a_killed_process_loses_no_acknowledged_write_and_leaves_no_partial_one() {
     let directory = directory();
     let mut told = 0;
     for round in 1..4 {
@@ -342,7 +342,7 @@ fn a_killed_process_has_lost_nothing_that_it_told_and_left_nothing_half() {
 }
 
 #[test]
-fn damage_is_told_and_nothing_is_served() {
+fn opening_a_damaged_directory_fails_with_an_error() {
     let directory = directory();
     let s = open(directory.path(), 1);
     for n in 0..100 {
@@ -368,7 +368,7 @@ fn damage_is_told_and_nothing_is_served() {
 }
 
 #[test]
-fn a_panic_does_not_keep_the_end_from_being_clean() {
+fn a_panic_does_not_prevent_a_clean_shutdown() {
     let directory = directory();
     let s = open(directory.path(), 2);
     let panicking = s.clone();

@@ -176,7 +176,7 @@ fn a_snapshot_replaces_all_shards_at_once_when_it_is_complete() {
     close(primary.snapshot(&["SET c 2", "SET d 2"]));
     assert_eq!(values(&store), "1 1 - -");
     primary.lost_bytes = 0;
-    // The first has fewer keys than it says.
+    // The first snapshot has fewer keys than it announces.
     for unusable in [["SET c 2", "SET c 3"], ["SET c 2", "NEWER d 2"]] {
         close(primary.snapshot(&unusable));
         assert_eq!(values(&store), "1 1 - -");
@@ -203,7 +203,7 @@ fn effects_on_several_shards_are_applied_in_their_order() {
 }
 
 #[test]
-fn nothing_is_applied_from_a_transaction_with_an_unknown_command_on() {
+fn replication_stops_at_a_transaction_with_an_unknown_command() {
     let (mut primary, store) = Primary::synced();
     primary.commit(&["SET b 2", "NEWER a 2"]);
     primary.commit(&["SET c 3"]);

@@ -29,7 +29,7 @@ const SPLIT: &str =
     "CROSSSCOPE Keys in request are written by different members: 'app:' by a, 'app:billing:' by b";
 
 #[test]
-fn every_way_to_write_is_for_own_keys_only() {
+fn every_write_method_refuses_keys_of_another_writer() {
     let s = store("a");
     s.set(b"app:x", b"1").unwrap();
     s.set(b"own:x", b"1").unwrap();
@@ -44,7 +44,7 @@ fn every_way_to_write_is_for_own_keys_only() {
         BY_B
     );
     assert_eq!(told(s.xadd(b"app:billing:st", &[(b"f", b"v")])), BY_B);
-    // Whoever waits for keys would take them.
+    // A blocking pop counts as a write.
     assert_eq!(told(s.blpop(&[b"app:billing:l"], None)), BY_B);
     assert_eq!(told(s.getdel(b"app:billing:x")), BY_B);
 
@@ -72,7 +72,7 @@ fn every_way_to_write_is_for_own_keys_only() {
 }
 
 #[test]
-fn a_transaction_with_a_foreign_key_does_nothing_unless_its_owner_goes_on() {
+fn a_write_to_a_foreign_key_aborts_a_transaction_unless_the_error_is_handled() {
     let s = store("a");
     let given_up = s.atomic(|tx| {
         tx.incr(b"own:n")?;
@@ -95,7 +95,7 @@ fn a_transaction_with_a_foreign_key_does_nothing_unless_its_owner_goes_on() {
 }
 
 #[test]
-fn what_is_here_is_read_and_removed_whoever_writes_it() {
+fn local_keys_of_another_writer_can_be_read_and_flushed() {
     let directory = tempfile::tempdir().unwrap();
     let before = Store::open(Config::default().with_persist(&directory)).unwrap();
     before.set(b"app:billing:x", b"copied").unwrap();
@@ -126,13 +126,13 @@ fn each_member_writes_what_the_others_refuse() {
         let expected = [0, 1, 2].map(|member| member == writer);
         assert_eq!(takes, expected, "{key}");
     }
-    // A fallback of another member follows the table as well: it knows of nobody who is down.
+    // A store that is another member's fallback also refuses these keys, since it cannot detect failures.
     let fallback = Store::open(config("a").with_scopes("x:=b|a")).unwrap();
     assert_eq!(told(fallback.set(b"x:1", b"v")), BY_B);
 }
 
 #[test]
-fn a_table_that_is_wrong_opens_nothing() {
+fn open_fails_with_an_invalid_scope_table() {
     let fault = |config: Config| told(Store::open(config));
     let together = "invalid input: node_id, peers and scopes must be set together";
     assert_eq!(fault(Config::default().with_node_id("a")), together);

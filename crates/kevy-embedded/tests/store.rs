@@ -15,7 +15,7 @@ fn text(bytes: &str) -> Vec<u8> {
 }
 
 #[test]
-fn every_type_has_its_verbs() {
+fn typed_methods_work_for_every_data_type() {
     let s = store();
     s.set(b"s", b"Hello").unwrap();
     assert_eq!(s.append(b"s", b"!").unwrap(), 6);
@@ -48,7 +48,7 @@ fn every_type_has_its_verbs() {
 }
 
 #[test]
-fn streams_and_their_groups() {
+fn stream_and_consumer_group_methods_work() {
     let s = store();
     assert_eq!(
         s.xadd_with_id(b"st", "1-1", &[(b"k", b"v")]).unwrap(),
@@ -84,7 +84,7 @@ fn streams_and_their_groups() {
 }
 
 #[test]
-fn commands_over_keys_of_several_shards() {
+fn multi_key_commands_work_across_shards() {
     let s = store();
     let keys: Vec<Vec<u8>> = (0..50).map(|n| format!("k{n}").into_bytes()).collect();
     let pairs: Vec<(&[u8], &[u8])> = keys.iter().map(|key| (&key[..], &key[..])).collect();
@@ -168,7 +168,7 @@ fn errors_are_values_and_change_nothing() {
 }
 
 #[test]
-fn a_transaction_counts_whole_or_not_at_all() {
+fn a_transaction_is_atomic() {
     let s = store();
     s.rpush(b"list", &[b"a"]).unwrap();
     s.set(b"n", b"1").unwrap();
@@ -212,7 +212,7 @@ fn a_panic_in_a_transaction_undoes_it_and_the_store_goes_on() {
 }
 
 #[test]
-fn a_store_is_not_used_within_its_own_transaction() {
+fn using_a_store_within_its_own_transaction_is_refused() {
     let s = store();
     s.atomic(|_| {
         assert!(matches!(s.get(b"k"), Err(KevyError::InvalidInput(_))));
@@ -220,7 +220,7 @@ fn a_store_is_not_used_within_its_own_transaction() {
             s.atomic(|_| Ok(())),
             Err(KevyError::InvalidInput(_))
         ));
-        // Another store is none of its business.
+        // Another store may be used within the transaction.
         store().set(b"k", b"v")
     })
     .unwrap();
@@ -234,7 +234,7 @@ fn a_store_is_not_used_within_its_own_transaction() {
 }
 
 #[test]
-fn money_is_neither_made_nor_lost_by_threads() {
+fn concurrent_transfers_preserve_the_total_balance() {
     let s = store();
     let name = |n: usize| format!("account{n}").into_bytes();
     for n in 0..10 {
@@ -274,13 +274,13 @@ fn money_is_neither_made_nor_lost_by_threads() {
 }
 
 #[test]
-fn keys_go_when_their_time_has_come() {
+fn keys_expire_at_their_deadline() {
     let s = Store::open(Config::default().with_ttl_reaper_manual()).unwrap();
     s.set_with_ttl(b"k", b"v", Duration::from_secs(100))
         .unwrap();
     assert!((99_000..=100_000).contains(&s.ttl_ms(b"k").unwrap()));
     assert_eq!(s.info().expiring_keys, 1);
-    // Its time is over: nobody sees it, and it is removed only when somebody looks.
+    // An expired key is invisible, but is removed only when it is accessed.
     s.set_with_ttl(b"short", b"v", Duration::from_millis(1))
         .unwrap();
     while s.exists(&[b"short"]).unwrap() > 0 {
@@ -297,7 +297,7 @@ fn keys_go_when_their_time_has_come() {
 }
 
 #[test]
-fn the_reaper_removes_what_nobody_asks_for() {
+fn the_reaper_removes_expired_keys_that_are_never_read() {
     let config = Config::default().with_reaper_interval(Duration::from_millis(1));
     let s = Store::open(config).unwrap();
     for n in 0..100 {
@@ -337,7 +337,7 @@ fn memory_is_bounded() {
 }
 
 #[test]
-fn who_waits_is_given_what_comes() {
+fn a_blocking_call_returns_data_that_is_written_later() {
     let s = store();
     let other = s.clone();
     let waiting = thread::spawn(move || other.blpop(&[b"a", b"b"], None));
@@ -404,7 +404,7 @@ fn a_store_is_shared_by_threads_and_ends_with_its_last_handle() {
     assert_eq!(news.recv(), None);
 }
 
-/// A value of a thread that is dropped when the thread ends, after most others of its kind.
+/// A thread-local value that is dropped late in the thread's exit, after most others.
 struct Kept(RefCell<Option<Store>>);
 
 impl Drop for Kept {
@@ -422,7 +422,7 @@ thread_local! {
 }
 
 #[test]
-fn a_thread_uses_a_store_to_its_very_end() {
+fn a_store_can_be_used_in_a_thread_local_destructor() {
     let s = store();
     let other = s.clone();
     let thread = thread::spawn(move || {

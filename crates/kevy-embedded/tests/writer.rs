@@ -121,7 +121,7 @@ fn a_client_pulls_each_command_and_transaction_as_one_entry() {
 }
 
 #[test]
-fn what_was_there_comes_as_a_snapshot_and_a_client_goes_on_where_it_was() {
+fn a_client_gets_existing_keys_as_a_snapshot_and_resumes_from_its_position() {
     let (store, address) = writer(Config::default().with_embed_writer_backlog(1 << 10));
     for number in 0..500 {
         store
@@ -187,7 +187,7 @@ fn a_store_follows_a_store_under_load_and_through_lost_connections() {
                             })
                             .unwrap();
                         let _ = store.rename(key.as_bytes(), other.as_bytes());
-                        // A replica that never catches up with the short backlog would tell nothing.
+                        // Pace the writes, or the replica would never catch up within the short backlog.
                         thread::sleep(Duration::from_millis(1));
                     }
                 });
@@ -199,7 +199,7 @@ fn a_store_follows_a_store_under_load_and_through_lost_connections() {
                 });
                 assert!(matches!(follower.set(b"k", b"v"), Err(KevyError::ReadOnly)));
             }
-            // One goes and comes anew, one stays.
+            // One replica is replaced by a new one, and the other stays.
             let [stays, goes] = followers;
             drop(goes);
             let comes = replica(address);
@@ -223,7 +223,7 @@ fn a_store_follows_a_store_under_load_and_through_lost_connections() {
 }
 
 #[test]
-fn what_expires_goes_on_the_replica_as_well() {
+fn expired_keys_are_removed_on_the_replica_too() {
     let (store, address) = writer(Config::default().with_reaper_interval(Duration::from_millis(1)));
     let follower = replica(address);
     store
@@ -264,13 +264,13 @@ fn files_and_replicas_take_snapshots_side_by_side() {
     let (store, address) = writer(config);
     assert_eq!(digest(&store), before);
     assert_eq!(store.info().log.unwrap().fault, None);
-    // Nobody has what this run writes on; what was there comes as a snapshot.
+    // This run begins a new history, so the existing keys arrive as a snapshot.
     let follower = replica(address);
     store.set(b"new", b"v").unwrap();
     await_same(&store, &follower);
 }
 
-/// A replica by hand, which has asked for everything.
+/// A raw socket that has sent a replica's handshake for all data.
 fn raw(address: SocketAddr) -> TcpStream {
     let mut socket = TcpStream::connect(address).expect("it listens");
     let mut handshake = bytes::BytesMut::new();
@@ -319,7 +319,7 @@ fn the_last_handle_ends_connections_cleanly_also_when_user_code_panics() {
 }
 
 #[test]
-fn who_takes_nothing_holds_up_nobody_and_costs_no_memory() {
+fn a_replica_that_does_not_read_blocks_nobody_and_uses_bounded_memory() {
     let limit = 1 << 20;
     let (store, address) = writer(Config::default().with_embed_writer_backlog(limit));
     let socket = raw(address);
@@ -357,7 +357,7 @@ fn strangers_are_refused() {
 }
 
 #[test]
-fn what_cannot_be_had_is_told() {
+fn open_fails_with_an_invalid_taken_or_conflicting_writer_address() {
     let open = |config: Config| Store::open(config).map(drop);
     let nowhere = open(Config::default().with_embed_writer("nowhere"));
     assert!(

@@ -36,7 +36,7 @@ impl Record {
         (self.word >> Fingerprint::HIGH_BITS) as i64
     }
 
-    /// A number that is spread evenly over the records, whatever their deadlines.
+    /// A pseudo-random number for sampling, which is uniform over the records whatever their deadlines.
     pub(crate) fn lot(self) -> u32 {
         u32::from(self.low) << u16::BITS | u32::from(self.word as u16)
     }

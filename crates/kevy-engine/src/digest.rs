@@ -79,7 +79,7 @@ impl Digest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransferDigest {
     digest: Digest,
-    /// How many elements and effects had a place in an order.
+    /// How many order-dependent elements and effects have been added.
     ordered: u64,
 }
 
@@ -90,7 +90,7 @@ impl TransferDigest {
         let (words, is_ordered) = match name {
             b"DEL" => return *self = Self::default(),
             b"PEXPIREAT" if effect.get(2) == Some(HIDDEN) => return,
-            // Blocks are the same however a string is cut.
+            // The digest uses fixed blocks, so it does not depend on how a string is split.
             b"APPEND" => {
                 for block in effect.get(2).unwrap_or_default().chunks(BLOCK_BYTES) {
                     self.ordered += 1;
@@ -128,7 +128,8 @@ impl fmt::Display for Digest {
     }
 }
 
-/// A canonical form on its way into the hash function. Everything says how long it is, so that no two values look alike.
+/// A canonical encoding that feeds the hash function. Every item is prefixed with its length, so different values never
+/// encode alike.
 #[derive(Default)]
 struct Form(Sha1);
 
@@ -198,7 +199,7 @@ fn set(set: &Set) -> Digest {
     members.finish()
 }
 
-/// Zero if the time of every field has come.
+/// The digest of a hash, or zero if all of its fields have expired.
 fn hash(hash: &Hash, now_ms: i64) -> Digest {
     let mut fields = Unordered::default();
     for field in hash.fields(now_ms) {

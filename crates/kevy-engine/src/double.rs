@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn non_numeric_text_is_refused() {
         for text in [
             "nan", "-nan", "+-1", "--1", "1 ", "1x", "e5", ".", "-", "+", "0x", "0x.", "0xg",
             "0x1p", "0x1p+", "1e", "1_0", "infinit", "ten", "(1",

@@ -92,7 +92,7 @@ impl Effects {
         self.keep(head.iter().copied().chain(tail));
     }
 
-    /// Adds an effect of which nobody is told: what it changes is how a value is stored, not what it is.
+    /// Adds an effect that notifies no client, because it changes only how a value is stored.
     pub fn emit_unnoticed(&mut self, request: &[&[u8]]) {
         if self.wanted {
             self.unnoticed.push(self.starts.len());
@@ -140,7 +140,7 @@ impl Effects {
         ]);
     }
 
-    /// Moves the effects of `other` behind these. Either they have no tags, or database 0 is chosen here.
+    /// Appends the effects of `other`. They must have no database tags unless database 0 is selected here.
     pub(crate) fn append(&mut self, other: &mut Self) {
         other.iter().for_each(|effect| self.keep(effect.iter()));
         other.clear();
@@ -227,7 +227,7 @@ impl Effects {
         })
     }
 
-    /// Those of the effects kept that somebody may have waited for, in order.
+    /// The kept effects that clients may be notified of, in order.
     pub fn noticed(&self) -> impl Iterator<Item = Args<'_>> {
         let all = self.iter().enumerate();
         all.filter(|(number, _)| self.unnoticed.binary_search(number).is_err())
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn unnoticed_effects_are_kept_but_notify_nobody() {
+    fn silent_effects_are_logged_but_not_counted_as_changes() {
         let mut effects = Effects::on();
         effects.emit(&[b"SET", b"k", b"v"]);
         effects.emit_unnoticed(&[b"SETBIT", b"k", b"1", b"1"]);

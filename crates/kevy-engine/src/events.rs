@@ -128,15 +128,15 @@ pub struct Event {
 /// What a labelled command has done to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Changed it in place, so the `new` and `del` of its effects hold.
+    /// The command changed the key in place, so the `new` and `del` events of its effects are kept.
     Edit,
-    /// Made a new key, whatever was there.
+    /// The command created a new key, replacing any old one.
     Create,
-    /// Anything else: no event of its effects holds.
+    /// Any other change. All events of its effects are dropped.
     Replace,
 }
 
-/// The event that a label names. A later version may know more.
+/// The event that a label names, or `None` for an unknown label from a later version.
 pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static str)> {
     const EVENTS: &[(EventClasses, Change, &[&str])] = &[
         (
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_key_goes_after_the_event_of_its_command() {
+    fn the_del_event_of_an_emptied_key_follows_the_event_of_its_command() {
         let mut events = Events::default();
         events.want(EventClasses::parse(b"Klg").unwrap());
         events.note_emptied(b"a");

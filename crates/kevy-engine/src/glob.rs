@@ -79,7 +79,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn each_element_matches_what_redis_says() {
+    fn each_pattern_element_matches_as_in_redis() {
         for (pattern, text, expected) in [
             ("", "", true),
             ("*", "", false),
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_cost_at_most_pattern_times_text() {
+    fn matching_many_stars_takes_at_most_pattern_length_times_text_length() {
         let pattern = b"a*".repeat(5000);
         let mut text = vec![b'a'; 10_000];
         assert!(matches(&pattern, &text));

@@ -17,7 +17,7 @@ pub(crate) fn allocated_for<T>(count: usize) -> usize {
     allocated(count * size_of::<T>())
 }
 
-/// The number of items that an allocation for `count` of them holds anyway.
+/// How many items fit in the size class that is allocated for `count` of them.
 #[inline]
 pub(crate) fn fitting<T>(count: usize) -> usize {
     allocated_for::<T>(count) / size_of::<T>()

@@ -47,7 +47,7 @@ pub enum Encoding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupted;
 
-/// A register and what an element makes of it.
+/// The register that an element maps to, and the value that it raises the register to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Observation {
     /// Which register.
@@ -332,7 +332,7 @@ mod tests {
             let mut bytes = head(Encoding::Sparse);
             (0..rng.below(12)).for_each(|_| bytes.push(rng.next_u64() as u8));
             let observation = Observation::of(&rng.next_u64().to_le_bytes());
-            // Whatever comes of it: no panic.
+            // The results are ignored: the test only checks that nothing panics.
             let _ = (count(&bytes), raise(&mut bytes, observation, 3_000));
         }
     }

@@ -25,7 +25,7 @@ const MAX_DECIMAL_EXPONENT: i64 = 4940;
 const MIN_DECIMAL_EXPONENT: i64 = -4960;
 /// Where a written exponent stops growing: beyond every length of text and every limit.
 const EXPONENT_CAP: i64 = 1_000_000;
-/// Largest power of ten of the short way: 10^18 takes 60 bits.
+/// The largest power of ten that the fast path handles: 10^18 takes 60 bits.
 const SHORT_EXPONENT: usize = 18;
 
 /// A number with a 64-bit mantissa and a 15-bit exponent.
@@ -247,6 +247,7 @@ fn round(bits: u128, exponent: i64, rest: bool) -> Magnitude {
         return ZERO;
     }
     let length = 128 - i64::from(bits.leading_zeros());
+    // Keep 64 bits, or fewer if the result is subnormal.
     let drop = (length - 64).max(MIN_EXPONENT - exponent);
     if drop > length {
         return ZERO;
@@ -316,7 +317,7 @@ fn add(one: (bool, Magnitude), other: (bool, Magnitude)) -> Option<LongDouble> {
     let bits = if one_negative == other_negative {
         large + small
     } else {
-        // The fraction that alignment lost is taken away too: one less, and what is left of that one stays as the rest.
+        // Subtract the bits that alignment shifted out too: borrow one, and keep the remainder flag set for rounding.
         large - small - u128::from(rest)
     };
     Some(LongDouble {
@@ -327,7 +328,7 @@ fn add(one: (bool, Magnitude), other: (bool, Magnitude)) -> Option<LongDouble> {
 
 /// Writes `mantissa` divided by two to the power of `shift`, rounded to 17 digits after the point.
 fn write_fraction(mantissa: u64, shift: u64) -> Vec<u8> {
-    // At most 121 bits: from a shift of 128 on it is less than half of the last digit.
+    // The product has at most 121 bits, so a shift of 128 or more rounds to zero.
     let scaled = u128::from(mantissa) * FRACTION_UNIT;
     let units = match u32::try_from(shift) {
         Ok(shift @ 1..128) => {
@@ -344,7 +345,7 @@ fn write_fraction(mantissa: u64, shift: u64) -> Vec<u8> {
     text.extend_from_slice(buffer.format(units / FRACTION_UNIT).as_bytes());
     let fraction = units % FRACTION_UNIT;
     if fraction != 0 {
-        // The unit in front keeps the leading zeros of the fraction.
+        // Adding `FRACTION_UNIT` puts a 1 in front, which preserves the fraction's leading zeros.
         let padded = buffer.format(FRACTION_UNIT + fraction).as_bytes();
         let zeros = padded.iter().rev().take_while(|&&b| b == b'0').count();
         text.push(b'.');
@@ -413,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn non_numeric_text_is_refused() {
         let texts = [
             "",
             "-",

@@ -20,9 +20,9 @@ const LARGEST_MOVED_BYTES: usize = 512 * 1024;
 
 /// One step of a pass.
 pub(crate) struct Mover<'a> {
-    /// It is given an empty slice at the address of an allocation.
+    /// Tells whether an allocation is on a sparse page, given an empty slice at its address.
     is_sparse: &'a dyn Fn(&[u8]) -> bool,
-    /// These are freed when the step ends. Otherwise each copy would take the block of the one before.
+    /// The old allocations, freed when the step ends. Otherwise each copy would reuse the block that the previous one freed.
     originals: Vec<Box<dyn Any>>,
     visits: usize,
     stayed: usize,

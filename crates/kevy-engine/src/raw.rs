@@ -202,7 +202,7 @@ mod tests {
     use alloc::sync::Arc;
 
     #[test]
-    fn a_copy_has_bytes_of_its_own() {
+    fn a_copy_does_not_share_its_bytes() {
         for bytes in [&b""[..], b"bytes", &[7; 2000]] {
             let mut first = TaggedBox::<()>::concat(&[bytes], 7);
             let second = first.clone();

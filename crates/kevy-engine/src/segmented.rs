@@ -243,13 +243,13 @@ impl<E: Keyed> SegmentedTable<E> {
     pub(crate) fn heap_bytes(&self) -> usize {
         /// Two bytes in an index that is two thirds full.
         const INDEX_BYTES: usize = 3;
-        // An allocation has an eighth to spare.
+        // Allocations are assumed to have an eighth of spare capacity.
         self.len * (size_of::<E>() + size_of::<E>() / 8 + INDEX_BYTES)
             + self.segments.len() * size_of::<Segment<E>>()
             + (self.directory.len() + self.of_depth.len()) * size_of::<u32>()
     }
 
-    /// Moves its allocations, with a part for each segment. `each` may move what an entry points to.
+    /// Moves the table's allocations off sparse pages, one segment at a time. `each` may move what an entry points to.
     pub(crate) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,
@@ -340,6 +340,7 @@ impl<E: Keyed> SegmentedTable<E> {
             self.double_directory();
         }
         let hasher = &self.hasher;
+        // All entries share their first `depth` hash bits, and the next bit decides their half.
         let is_upper = |entry: &E| hash_of(hasher, entry.key()) >> (63 - depth) & 1 == 1;
         let entries = self.segments[segment as usize].take_entries();
         let half = entries.len() / 2;
@@ -364,6 +365,7 @@ impl<E: Keyed> SegmentedTable<E> {
         let new = self.add_segment(new);
         self.of_depth[depth as usize] -= 1;
         self.of_depth[depth as usize + 1] += 2;
+        // The upper half of the old segment's directory range now leads to the new segment.
         let (first, span) = self.indices_of(hash, depth);
         self.directory[first + span / 2..first + span].fill(new);
     }
@@ -554,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn steady_churn_costs_little() {
+    fn steady_inserts_and_removals_move_few_entries() {
         let mut table = Table::new(3);
         (0..10_000).for_each(|number| add(&mut table, number));
         let before = table.moved;
@@ -633,7 +635,7 @@ mod tests {
             let (found, after) = table.scan(from, 10);
             seen.extend(found.into_iter().copied());
             next = after;
-            // Meanwhile nine of ten go, and the table merges.
+            // During the scan nine entries in ten are removed, so segments merge.
             for _ in 0..30 {
                 let key = u128::from(number).to_be_bytes();
                 if number < 20_000 && number % 10 != 0 {

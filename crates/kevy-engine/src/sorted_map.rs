@@ -29,7 +29,8 @@ pub(crate) struct SortedMap<K, V> {
 
 #[derive(Clone, Debug)]
 struct Rest<K, V> {
-    /// Invariant: none is empty, and each is filed under a bound that is above all keys before it and above none of its own.
+    /// Invariant: no chunk is empty. Each is keyed by a bound greater than all keys of earlier chunks, and at most its
+    /// own first key.
     chunks: BTreeMap<K, Chunk<K, V>>,
     /// The number of items, those of the first chunk included.
     len: usize,
@@ -156,7 +157,8 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
             .map(|(key, value)| (&*key, value))
     }
 
-    /// Moves its allocations, with a part for each chunk. `each` may move what an item points to; its key must stay equal.
+    /// Moves the map's allocations off sparse pages, one chunk at a time. `each` may move what an item points to, but
+    /// must keep its key equal.
     pub(crate) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,
@@ -331,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn it_agrees_with_a_b_tree_as_it_fills_and_empties() {
+    fn the_map_behaves_like_a_btree_map_as_it_fills_and_empties() {
         let (mut map, mut model, mut rng) = (Map::default(), BTreeMap::new(), Rng::from_seed(1));
         for step in 0..30_000 {
             let key = rng.below(500);
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_stay_well_filled_whichever_way_items_go() {
+    fn chunks_stay_well_filled_in_any_order_of_removal() {
         let ascending: Vec<u64> = (0..10_000).collect();
         let descending = ascending.iter().rev().copied().collect();
         for order in [ascending, descending] {

@@ -45,7 +45,7 @@ pub enum Awaited {
     SortedSet,
     /// A stream.
     Stream,
-    /// A stream whose group was not given all of it. If there is something else, or nothing, the client is to be told.
+    /// A stream with entries that the group has not read. A missing key or another type also wakes the client, with an error.
     Group,
 }
 
@@ -76,7 +76,7 @@ pub struct WaiterKind(Need);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Need {
     Type(&'static str),
-    /// With the idle time from which they claim entries.
+    /// Readers of this group, with the idle time from which they claim entries.
     Group(Box<[u8]>, Option<i64>),
 }
 
@@ -106,7 +106,7 @@ pub fn may_block(command: &Command, args: Args<'_>) -> bool {
 }
 
 impl Context<'_> {
-    /// There is nothing for the command, which has replied so: a client may wait for the first `sources` keys.
+    /// Records that the command found nothing, so that the client may block on its first `sources` keys.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>, sources: usize, awaited: Awaited) {
         self.wait = Some(Box::new(Wait {
             timeout,

@@ -166,7 +166,7 @@ fn a_replay_with_another_seed_and_other_encodings_gives_the_same_keys() {
 }
 
 #[test]
-fn only_a_large_and_defined_result_is_logged_as_its_request() {
+fn only_a_large_deterministic_result_is_logged_as_its_request() {
     let mut primary = Primary::filled(Partition::default(), "");
     for line in [
         "COPY a to",
@@ -195,7 +195,7 @@ fn only_a_large_and_defined_result_is_logged_as_its_request() {
 }
 
 #[test]
-fn inputs_of_any_partition_are_named_unless_they_may_be_hidden() {
+fn a_result_is_logged_as_its_request_unless_expired_inputs_may_be_hidden() {
     // `{a}` and `{b}` belong to different partitions.
     let mut primary = Primary::filled(Partition { index: 1, count: 2 }, "{a}");
     assert_eq!(primary.run("SUNIONSTORE {a}to {a}a {a}none"), ["DERIVE"]);

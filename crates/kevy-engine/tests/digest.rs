@@ -71,7 +71,7 @@ fn digest_after(seed: u64, requests: &str) -> String {
     engine.digest()
 }
 
-/// Pairs of ways to the same contents.
+/// Pairs of command sequences that produce the same contents.
 const SAME: &[(&str, &str)] = &[
     ("SET a 1\nSET b 2", "SET b 2\nSET a 1"),
     ("SET a abc", "APPEND a ab\nAPPEND a c"),
@@ -89,7 +89,7 @@ const SAME: &[(&str, &str)] = &[
     ("SET a 1", "SET a 1\nSET b 2 PX 1\nDEL b"),
 ];
 
-/// Contents that differ, each from each.
+/// Command sequences that all produce different contents.
 const DIFFERENT: &[&str] = &[
     "SET a 1",
     "SET b 1",
@@ -178,7 +178,7 @@ fn neither_encoding_nor_the_hash_function_matters() {
 }
 
 #[test]
-fn what_has_expired_does_not_count_removed_or_not() {
+fn expired_data_does_not_affect_the_digest_even_before_removal() {
     let mut engine = Engine::new(1);
     engine.run("SET stays 1\nHSET h stays 1");
     let before = engine.digest();

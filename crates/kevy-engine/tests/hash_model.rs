@@ -1,4 +1,4 @@
-//! A hash against a map that is obviously right, and the promise of `HSCAN` while fields come and go.
+//! Compares a hash with a simple map, and checks the guarantee of `HSCAN` while fields are added and removed.
 
 use kevy_engine::keyspace::Encoding;
 use kevy_engine::value::hash::Field;

@@ -1,4 +1,4 @@
-//! The keyspace against a map that is obviously right, and the promise of `SCAN` while keys come and go.
+//! Compares the keyspace with a simple map, and checks the guarantee of `SCAN` while keys are added and removed.
 
 use kevy_engine::Effects;
 use kevy_engine::keyspace::{Cursor, Entry, Expiry, Keyspace, Partition};
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// Forgets a key of the model whose time has come.
+    /// Forgets a key of the model that have expired.
     fn settle(&mut self, key: &[u8]) {
         let now = self.now.unix.0;
         if let Some((_, Some(deadline))) = self.model.get(key)
@@ -207,7 +207,7 @@ impl World {
         let (from, to) = (name(from), name(to));
         match self.keyspace.take(&from) {
             Some(entry) => self.keyspace.put(entry.with_key(&to)),
-            // The keyspace may have removed what the model still holds after its time; nothing moves then.
+            // The keyspace may have removed an expired key that the model still holds. Nothing is renamed then.
             None => self.settle(&from),
         }
         if let Some(value) = self.model.remove(&from) {
@@ -241,7 +241,7 @@ impl World {
         }
     }
 
-    /// Compares everything once all keys whose time has come are gone.
+    /// Compares everything once all keys that have expired are gone.
     fn check(&mut self) {
         while self.keyspace.expire_due(self.now, 7, &mut self.effects) {}
         let now = self.now.unix.0;
@@ -347,7 +347,7 @@ fn a_rename_of_what_expired_leaves_the_target_alone() {
 }
 
 #[test]
-fn count_is_honoured_and_an_unchanged_keyspace_is_met_once() {
+fn scan_honours_count_and_returns_each_key_of_an_unchanged_keyspace_once() {
     let mut keyspace = Keyspace::new(3);
     let mut effects = Effects::off();
     for number in 0..20_000 {

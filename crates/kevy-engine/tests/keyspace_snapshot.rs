@@ -252,7 +252,7 @@ fn concurrent_dumps_keep_their_points_in_time_despite_snapshots_and_flushes() {
 }
 
 #[test]
-fn a_dump_takes_large_values_few_at_a_time_and_is_outrun_by_too_many() {
+fn a_dump_takes_few_large_values_per_step_and_fails_if_too_many_change() {
     let (mut keyspace, value) = (Keyspace::new(1), vec![b'v'; 100_000]);
     let set_all = |keyspace: &mut Keyspace, count: u8| {
         for key in 0..count {

@@ -168,7 +168,7 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
             let kind = TYPES[rng.below(6) as usize];
             let other = TYPES[rng.below(6) as usize];
             if rng.below(300) == 0 {
-                // As an embedded store moves it between its shards.
+                // Take the entry out and put it back, as an embedded store does between its shards.
                 let entry = keyspace.take(kind.as_bytes());
                 entry.into_iter().for_each(|entry| keyspace.put(entry));
             } else if rng.below(30 + seed * 3) == 0 {
@@ -263,7 +263,7 @@ fn garbage_values(keyspace: &mut Keyspace) -> usize {
 }
 
 #[test]
-fn large_collections_are_left_to_the_host_however_they_go() {
+fn removed_large_collections_are_handed_to_the_host_to_free() {
     let removals: [fn(&mut Keyspace); 9] = [
         |keyspace| _ = run(keyspace, "DEL big"),
         |keyspace| _ = run(keyspace, "UNLINK big"),
@@ -289,7 +289,7 @@ fn large_collections_are_left_to_the_host_however_they_go() {
 }
 
 #[test]
-fn a_flush_leaves_all_keys_to_a_host_that_wants_them() {
+fn a_flush_hands_all_keys_to_the_host_to_free_if_it_asks_for_that() {
     for (is_wanted, values) in [(true, TYPES.len()), (false, 0)] {
         let mut keyspace = keyspace_of_every_type(1, 100);
         keyspace.want_garbage(is_wanted);
@@ -300,7 +300,7 @@ fn a_flush_leaves_all_keys_to_a_host_that_wants_them() {
 }
 
 #[test]
-fn garbage_that_nobody_takes_is_limited() {
+fn garbage_that_the_host_does_not_collect_is_bounded() {
     let mut keyspace = Keyspace::new(1);
     keyspace.want_garbage(true);
     let push = format!("RPUSH big {}", "x".repeat(7 << 20));
@@ -355,7 +355,7 @@ fn compaction_moves_only_what_is_selected_and_a_megabyte_in_a_step() {
 }
 
 #[test]
-fn a_rename_is_told_by_name_where_every_reader_has_both_keys() {
+fn a_rename_is_logged_without_its_value_only_within_the_configured_slot_or_partition() {
     use RenameByName::{Never, WithinPartition, WithinSlot};
     // Of two partitions the first has the slots of `b` and `c`, the second that of `a`.
     for (when, elements, to, is_by_name) in [

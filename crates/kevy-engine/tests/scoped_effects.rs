@@ -62,7 +62,7 @@ fn save(keyspace: &mut Keyspace, saved: &mut Keyspace) -> bool {
 }
 
 #[test]
-fn keys_counts_replay_and_snapshots_agree_with_the_form_that_names_each_key() {
+fn scoped_effects_give_the_same_results_as_effects_for_each_key() {
     for seed in 0..300 {
         let mut rng = Rng::from_seed(seed);
         let foreign = rng.below(16);

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 const START_MS: i64 = 1_700_000_000_000;
 
 #[test]
-fn every_script_goes_as_written() {
+fn every_test_script_gives_its_expected_replies() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<PathBuf> = std::fs::read_dir(directory)
         .unwrap()
@@ -318,7 +318,7 @@ impl Engine {
             .collect()
     }
 
-    /// What rebuilds the value; where the order of elements means nothing, word by word in one that does not depend on it.
+    /// The effects that rebuild the value, sorted if the order of its elements does not matter.
     fn contents(&self, entry: &Entry) -> Vec<String> {
         let mut rebuild = Effects::on();
         if let Some(copy) = self.keyspace.copy_as(entry.key(), entry.key()) {

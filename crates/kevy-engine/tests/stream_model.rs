@@ -1,4 +1,4 @@
-//! Streams against a map that is obviously right, and their effects against what they have to tell.
+//! Compares streams with a simple map, and checks that their effects reproduce them.
 
 use bytes::BytesMut;
 use kevy_engine::keyspace::ExpiryMode;
@@ -261,7 +261,7 @@ impl Engine {
         out
     }
 
-    /// An engine that was told `effects` only, at another time.
+    /// An engine that has only replayed the effects, at a different time.
     fn told(effects: &Effects) -> Self {
         let mut engine = Self::new();
         engine.keyspace.set_expiry_mode(ExpiryMode::Ignore);

@@ -59,7 +59,8 @@ pub async fn set_aside(
     first: &[&str],
     unix_ms: i64,
 ) -> Result<Option<String>, DirectoryFault> {
-    // A copy that a sync has half moved would be torn apart. A damaged record of it is moved with the rest.
+    // Finish an interrupted move by a sync first, or its copy would be split. If its record is damaged, that is moved
+    // with the rest.
     if let Ok(Some(layout)) = read_layout(disk).await
         && let Err(fault @ DirectoryFault::Disk(..)) = finish_interrupted(disk, layout).await
     {
@@ -117,7 +118,7 @@ fn is_spool_file(name: &str) -> bool {
     name.starts_with("scope-") && name.rsplit('.').next() == Some("sync")
 }
 
-/// The newest directory of this reason, if it lacks a layout and all of `names`.
+/// The directory of an interrupted move: the newest for this reason, if it has neither a layout nor any of `names`.
 async fn interrupted(
     disk: &mut impl Disk,
     reason: AsideReason,
@@ -207,7 +208,8 @@ async fn finish(
     Ok(())
 }
 
-/// The oldest copy stays: if a primary loses its data again and again, that one has the most. A failure must not stop the sync.
+/// Removes surplus copies, but never the oldest, which has the most data if a primary keeps losing its own. A failure
+/// must not stop the sync.
 async fn make_room(disk: &mut impl Disk, reason: AsideReason) {
     let copies = marked(disk, reason).await.unwrap_or_default();
     let surplus = (copies.len() + 1).saturating_sub(MOST_COPIES_ASIDE);
@@ -266,7 +268,7 @@ async fn entries(disk: &mut impl Disk, directory: &str) -> Result<Vec<String>, D
     Ok(listing.split_terminator('/').map(String::from).collect())
 }
 
-/// A missing file means that an earlier attempt has got further.
+/// Ignores a missing file, which an earlier attempt has already handled.
 async fn if_present(
     disk: &mut impl Disk,
     name: &str,
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_leaves_a_half_moved_copy_whole() {
+    fn a_reset_completes_an_interrupted_move_of_the_old_copy() {
         let mut old = MemoryDisk::default();
         open(&mut old);
         for changes in 1.. {

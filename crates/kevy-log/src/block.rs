@@ -13,9 +13,9 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 const BLOCK: &[u8] = b"BLOCK";
-/// How the encoding of such a request begins.
+/// The first bytes of an encoded `BLOCK` request.
 const PREFIX: &[u8] = b"\x06\x05BLOCK";
-/// Fewer effects gain nothing, and more would hold a shard up for too long.
+/// The entry sizes that are compressed. Smaller entries gain nothing, and larger ones would block a shard for too long.
 const ENTRY_BYTES: RangeInclusive<usize> = 256..=512 * 1024;
 /// The padding keeps a block within this ratio. That bounds the memory and the time that a reader spends on one piece of its input.
 const MOST_RATIO: usize = 16;
@@ -30,7 +30,7 @@ pub struct Compressor {
 }
 
 impl Compressor {
-    /// Returns `None` without memory.
+    /// Returns `None` if the compression context cannot be allocated.
     pub fn new() -> Option<Self> {
         Some(Self {
             context: zstd::bulk::Compressor::new(LEVEL).ok()?,
@@ -149,12 +149,12 @@ impl<'a> Block<'a> {
         result
     }
 
-    /// The store of its keys, unless they have to be sorted anew for so many `stores`.
+    /// The store of the block's keys, if the block was written for the same number of stores.
     pub(crate) fn store_among(&self, stores: u16) -> Option<ShardId> {
         (self.stores == stores).then_some(ShardId(self.store))
     }
 
-    /// How much longer its effects are.
+    /// How many bytes compression has saved.
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.length
             .saturating_sub(self.data.len().max(self.length / MOST_RATIO)) as u64
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_rebuilds_its_keys_and_is_padded_to_the_largest_ratio() {
+    fn a_compressed_block_restores_its_keys_and_is_padded_to_the_ratio_limit() {
         let (effects, mut keyspace) = (block(), Keyspace::new(0));
         assert!((6250..6300).contains(&effects.encoded().bytes().len()));
         assert_eq!(
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_with_a_wrong_word_is_refused() {
+    fn a_compressed_block_with_an_invalid_argument_is_refused() {
         let effects = block();
         for (at, wrong) in [
             (1, "2"),

@@ -11,7 +11,7 @@ use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::log::{Entry, FileKind, Frame, SurveyedRun};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A transaction with its run.
+/// Identifies a transaction by the server run that wrote it and its id.
 type Name = (u64, TransactionId);
 
 struct Part {
@@ -28,7 +28,7 @@ struct Need {
     end: u64,
 }
 
-/// What ties one log, up to its first damage, to the others. Entries that were rolled back tie nothing.
+/// The dependencies of one log on the others, up to its first damage. Entries that were rolled back have none.
 pub(crate) struct Dependencies<'a> {
     shard: &'a ShardInspection,
     pub(crate) end: u64,
@@ -150,7 +150,7 @@ impl<'a> Dependencies<'a> {
         if let Some(part) = self.parts.get(&name) {
             return part.position.saturating_add(1);
         }
-        // If a later run went on without the part, this damage has not taken it.
+        // If a later run continued without this part, it was not this damage that removed it.
         let went_on = self.epochs.iter().any(|(run, latest)| {
             let places = self.place_of(name.0).zip(self.place_of(*run));
             places.map_or(*latest > epoch, |(of_part, other)| of_part < other)
@@ -165,12 +165,14 @@ impl<'a> Dependencies<'a> {
     /// Whether the snapshot has a part of a transaction that the cut takes from another log.
     fn has_half_in_snapshot(&self, logs: &[Self], cut: &[u64]) -> bool {
         logs.iter().zip(cut).any(|(log, end)| {
+            // The other log has its part, but the cut removes it.
             let is_cut = |(name, part): (&Name, &Part)| {
                 part.position >= *end
                     && part.participants.contains(&self.shard.shard)
                     && !self.parts.contains_key(name)
                     && self.has_in_snapshot(*name, log)
             };
+            // The snapshot lists a transaction whose part the damaged log does not keep.
             let is_lost = |run: &SurveyedRun| {
                 run.open.iter().any(|(id, participants)| {
                     participants.contains(&log.shard.shard)

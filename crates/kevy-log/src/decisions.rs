@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 pub(super) enum Decision {
     /// These transactions of a run do not count.
     Dropped(u64, Vec<TransactionId>),
-    /// Of what stands before only entries up to this epoch count.
+    /// Of the preceding entries, only those up to this epoch are valid.
     Skipped(u64),
     /// The logs ended here, so entries that need more of them do not count.
     Ended(Ends),
@@ -96,14 +96,14 @@ pub(super) fn to_be_kept(
     cut: &FileInspection,
     stays: bool,
 ) -> Result<Vec<Decision>, u64> {
-    // One shard alone has no transactions to lose half of.
+    // A single shard has no cross-shard transactions that could be half lost.
     if all.len() < 2 {
         return Ok(Vec::new());
     }
     let is_left = |file: &&FileInspection| file.number < cut.number + u64::from(stays);
     let left = logs(shard).filter(is_left);
     let last_left = left.rev().find(|file| file.whole.frames > 0);
-    // Nothing is left that a decision could be about, or nobody knows who wrote it.
+    // No decision has to be kept if no file remains, or if the run that wrote the last one is unknown.
     let Some(last_run) = last_left.and_then(|file| file.run) else {
         return Ok(Vec::new());
     };
@@ -144,7 +144,7 @@ fn later_runs(all: &[ShardInspection], run: u64) -> Vec<u64> {
     later
 }
 
-/// Whether a shard's log has the first frame of `run`, or nothing at all: then nothing was decided.
+/// Whether a shard's log shows what `run` decided: it has that run's first frame, or is empty, so that nothing was decided.
 fn tells(shard: &ShardInspection, run: u64) -> bool {
     let has_snapshot = shard
         .files
@@ -168,7 +168,7 @@ mod tests {
     use kevy_proto::log::{Entries, decode_frame};
 
     #[test]
-    fn decisions_come_back_from_their_frame() {
+    fn decisions_round_trip_through_a_frame() {
         let id = TransactionId {
             coordinator: ShardId(1),
             sequence: 7,

@@ -28,7 +28,7 @@ use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::Now;
 use std::io;
 
-/// Who opens a directory, and when.
+/// The parameters of the process that opens a directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Opener {
     /// How many shards the process has.
@@ -238,7 +238,7 @@ pub(super) async fn remove_unnamed(
 /// What a directory holds.
 #[derive(Default)]
 pub(super) struct Loaded {
-    /// One for each shard it was written by.
+    /// One keyspace for each shard that wrote the directory.
     pub(super) keyspaces: Vec<Keyspace>,
     /// What was done to libraries of functions, as requests. Every shard has them all.
     pub(super) libraries: Vec<RequestBuffer>,

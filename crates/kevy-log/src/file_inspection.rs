@@ -25,7 +25,7 @@ pub struct FileInspection {
     pub number: u64,
     /// Its length in bytes.
     pub bytes: u64,
-    /// From where to where of the log its whole frames go; of a snapshot, its own positions.
+    /// The range of log positions that the intact frames cover. A snapshot counts its own positions.
     pub positions: (u64, u64),
     /// Whole frames before any fault, and the entries in them.
     pub whole: Count,
@@ -97,7 +97,7 @@ impl Count {
     }
 }
 
-/// What a reader hands out: the header has been read, or an entry of a frame.
+/// An item that the reader yields: the file header, or an entry of a frame.
 pub(super) type Met<'a> = Option<(&'a Frame<'a>, &'a Entry<'a>)>;
 
 /// Reads one file to its end, piece by piece.
@@ -221,7 +221,7 @@ impl FileReader {
             }
         }
         self.bytes = bytes;
-        // What is behind a fault matters in a log only, and a snapshot may be large.
+        // Frames after a fault are counted only for a log. In a snapshot they are useless, and it may be large.
         if let (FileKind::Snapshot, Some(fault)) = (header.kind, fault)
             && fault != FrameFault::Short
         {

@@ -17,7 +17,7 @@ const USUAL_ENTRY_BYTES: usize = 1024;
 /// The next frame of a file.
 #[derive(Debug, Default)]
 pub(crate) struct FrameBuffer {
-    /// Invariant: behind `closed` empty, or room for the header and at least one byte of entries.
+    /// Invariant: after the first `closed` bytes there is nothing, or room for a header followed by at least one byte of entries.
     bytes: BytesMut,
     /// The length of the complete frames in front. They stay here so that one write takes them all without a copy.
     closed: usize,
@@ -108,7 +108,7 @@ mod tests {
     use kevy_proto::log::decode_frame;
 
     #[test]
-    fn frames_stay_whole_while_later_ones_fill_and_leave_their_block() {
+    fn sealed_frames_stay_intact_while_later_frames_are_appended() {
         let mut buffer = FrameBuffer::default();
         let lengths = [1, 900, 20_000, 70_000, 3, LARGE_BLOCK_BYTES, 5].repeat(8);
         let frames: Vec<Bytes> = (0..)

@@ -53,7 +53,7 @@ impl FileDisk {
     fn do_act(&mut self, name: &str, action: DiskAction) -> io::Result<Bytes> {
         match &action {
             DiskAction::Replace(_) | DiskAction::Remove | DiskAction::Rename { .. } => {
-                // The name may stand for another file afterwards.
+                // This operation may point the name at another file, so a cached handle for it must be dropped.
                 let target =
                     |open: &str| matches!(&action, DiskAction::Rename { to } if **to == *open);
                 self.open
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_goes_to_the_file_that_has_the_name_now() {
+    fn a_write_after_a_file_is_replaced_goes_to_the_new_file() {
         let write = |text| DiskAction::Write {
             offset: 0,
             bytes: Bytes::from_static(text),

@@ -29,7 +29,7 @@ pub struct Inspection {
     pub dropped: Vec<(u64, TransactionId)>,
     /// The epoch above which the next start rolls entries back, if it does.
     pub above: Option<u64>,
-    /// How many entries do not count because of that, or because they follow writes that another log has lost.
+    /// How many entries the next start skips, because they are above that epoch or depend on writes that another log has lost.
     pub skipped_entries: u64,
     /// Files that are not part of the state, in byte order.
     pub leftovers: Vec<(String, Leftover)>,
@@ -49,7 +49,7 @@ pub struct ShardInspection {
     pub(crate) snapshot_runs: Vec<SurveyedRun>,
     /// What earlier starts decided, up to the first fault, each with its position.
     pub(crate) logged: Vec<(u64, Decision)>,
-    /// The same, also behind a fault, each with the run that decided it.
+    /// All readable rollback decisions, including those after a fault, each with the run that made it.
     decisions: Vec<(u64, Decision)>,
 }
 
@@ -269,7 +269,7 @@ async fn inspect_shard(
             inspection
                 .decisions
                 .extend(of_run.filter(|_| header.kind == FileKind::Log));
-            // Behind a fault nothing counts any more.
+            // Entries after a fault are ignored.
             if is_whole {
                 note(&mut inspection, header, met);
             }
@@ -392,7 +392,7 @@ async fn leftovers(
             generation: layout.generation,
         };
         shards.iter().any(|shard| {
-            // Without a manifest nobody knows which of its files count.
+            // Without a manifest, any file of this shard may be part of its state.
             let may_be = shard.manifest.is_err() && name.starts_with(&files.prefix(shard.shard));
             *name == files.manifest(shard.shard)
                 || may_be

@@ -45,9 +45,9 @@ const SHORTEST_SEGMENT_BYTES: u64 = 256 * 1024;
 /// What a shard is told of its files at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
-    /// Names of the generation that counts.
+    /// The file names of the current generation.
     pub files: Files,
-    /// What makes up the shard.
+    /// The snapshot and segments that hold the shard's data.
     pub manifest: Manifest,
     /// This run of the process: a number that no other run has.
     pub run: u64,
@@ -68,7 +68,7 @@ pub struct Journal {
     /// What the log tells about transactions.
     pub(crate) survey: Survey,
     chore: Chore,
-    /// An operation of the chore is under way.
+    /// A disk operation for `chore` is running.
     is_chore_busy: bool,
     chore_retry_at: Option<Instant>,
     snapshot: Option<SnapshotWriter>,
@@ -88,7 +88,7 @@ pub struct Journal {
     health: health::Health,
     /// Size of the snapshot that the log builds on, in bytes.
     base_bytes: u64,
-    /// How much longer it would be without compression.
+    /// How many bytes compression has saved in that snapshot.
     saved_bytes: u64,
     archive: Option<Arc<crate::history::Archive>>,
     /// What the derived effects since the start of the last snapshot have read.
@@ -100,7 +100,7 @@ pub struct Journal {
     closing_rolls: u8,
 }
 
-/// Work on the set of files, by its next step.
+/// The next step of maintenance on the set of files, such as starting a segment or replacing the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Chore {
     None,
@@ -117,7 +117,7 @@ enum Chore {
     Checkpoint(Bytes),
 }
 
-/// What has become of a journal's work.
+/// The outcome of a completed journal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalNews {
     /// Nothing that anybody waits for.
@@ -281,7 +281,8 @@ impl Journal {
             .or_else(|| self.poll_removal())
     }
 
-    /// No entry is written during a roll, and replies wait for that. So the bulk of the segment is synced before.
+    /// Starts a new segment if the current one is long. Writes stall during the switch, so most of the segment is
+    /// synced beforehand.
     fn roll_if_long(&mut self) {
         let limit = self.writer.segment_start() + self.segment_bytes;
         if self.writer.end() < limit || self.chore != Chore::None || !self.is_open {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct LoadFault {
     /// The file.
     pub file: Arc<str>,
-    /// Where in it.
+    /// The byte offset in the file.
     pub offset: u64,
     /// What is wrong there.
     pub reason: LoadReason,
@@ -18,7 +18,7 @@ pub struct LoadFault {
 /// What is wrong with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoadReason {
-    /// Its header.
+    /// The file's header is invalid.
     Header(SegmentFault),
     /// It is another file than its name and the manifest say.
     Misplaced(String),

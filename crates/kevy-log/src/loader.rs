@@ -55,7 +55,7 @@ pub struct Loader {
     /// This recovery rolls back all entries above this epoch.
     above: Option<u64>,
     rollbacks: Rollbacks,
-    /// Set if a prerequisite was found unmet now.
+    /// The ends of all logs, if this recovery found an entry that depends on a lost write.
     ends: Option<Ends>,
     /// Set if any shard's log has lost durable entries. No shard may then start writing.
     truncation: Option<LoadFault>,
@@ -259,8 +259,7 @@ impl Loader {
         Ok(self.next_file())
     }
 
-    /// To be asked after each piece of the second pass: whether the snapshot, if it ended there, holds as many keys as it says;
-    /// `found` are there.
+    /// Checks a snapshot that has just ended against the number of keys `found`. Call it after each piece of the second pass.
     ///
     /// # Errors
     /// If it does not.
@@ -296,7 +295,7 @@ impl Loader {
             self.saved_bytes = self.reader.joiner.saved_bytes;
             self.snapshot_keys = self.reader.keys.filter(|_| self.pass == Pass::Load);
         }
-        // A crash may have taken the entry of the last note. The next run begins another segment.
+        // Drop a pending note, because a crash may have lost the entry that it describes. Each run begins a new segment.
         self.notes.pending = None;
         self.at += 1;
         let offset = std::mem::take(&mut self.reader).offset;
@@ -437,6 +436,7 @@ impl Loader {
         };
         let is_last = self.at + 1 == self.files.len();
         let verdict = judge_fault(&self.reader.bytes, position);
+        // A crash can tear only the last segment. Snapshots and earlier segments were synced, so a fault there is damage.
         if is_snapshot || !is_last || verdict != Verdict::TornTail {
             return Err(self.fault(offset, LoadReason::Damaged(fault)));
         }

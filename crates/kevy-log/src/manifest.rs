@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_changed_byte_is_noticed() {
+    fn any_truncation_or_changed_byte_is_detected() {
         let text = manifest(None).to_string();
         for length in 0..text.len() {
             assert_eq!(
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn names_tell_their_generation() {
+    fn the_generation_is_parsed_from_a_file_name() {
         let files = Files { generation: 12 };
         for name in [
             files.manifest(ShardId(3)),

@@ -11,7 +11,7 @@ use std::io;
 pub struct MemoryDisk {
     /// Their contents.
     pub files: BTreeMap<String, Vec<u8>>,
-    /// So many operations that change something still succeed, if that is limited.
+    /// How many more modifying operations succeed before the disk fails. `None` means no limit.
     pub changes_left: Option<usize>,
 }
 

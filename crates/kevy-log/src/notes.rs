@@ -1,4 +1,4 @@
-//! What the notes of a log say about its keys. The journal and the loader follow the same rules.
+//! Tracks the notes in which a log records the position of each scope. The journal and the loader follow the same rules.
 
 use kevy_proto::domain::{Copies, Note};
 

@@ -124,7 +124,7 @@ impl DiskFault {
 impl From<io::Error> for DiskFault {
     fn from(error: io::Error) -> Self {
         let kind = error.kind();
-        // As Redis shows it: without the number.
+        // Strip the OS error number from the message, as Redis does.
         let text = error.to_string();
         let message = match text.find(" (os error") {
             Some(end) => text[..end].to_owned(),

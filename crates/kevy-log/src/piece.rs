@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub struct Piece {
     /// The file.
     pub file: Arc<str>,
-    /// Where in it.
+    /// The byte offset in the file.
     pub offset: u64,
     /// At most this many bytes.
     pub length: usize,

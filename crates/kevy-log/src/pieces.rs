@@ -63,7 +63,7 @@ impl Joiner {
         })
     }
 
-    /// The same, with the notes.
+    /// As `read`, but also yields the notes.
     pub(crate) fn read_items<E: From<EntryFault>>(
         &mut self,
         entries: &[u8],

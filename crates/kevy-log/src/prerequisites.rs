@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::log::{Entry, push_reached};
 
-/// The first pair of an entry of ends.
+/// The first pair of a `Reached` entry that lists the ends of the logs. It tells such an entry from a prerequisite.
 const ENDS: (ShardId, u64) = (ShardId(u16::MAX), 0);
 
 /// Where the log of each shard ends.

@@ -36,11 +36,11 @@ pub struct Cut {
     pub shard: ShardId,
     /// The last segment that stays.
     pub segment: u64,
-    /// Up to which byte it stays. Less than a header: it begins anew, empty.
+    /// The length to which that segment is truncated. If it is shorter than a header, the segment is recreated empty.
     pub offset: u64,
     /// The number of bytes that are cut off.
     pub lost_bytes: u64,
-    /// What could still be read of them.
+    /// The frames and entries that were still readable in the removed bytes.
     pub lost: Count,
     /// Earlier rollback decisions that concern the remaining entries.
     decisions: Vec<Decision>,
@@ -99,7 +99,7 @@ pub fn remedy(shard: &ShardInspection, all: &[ShardInspection], unix_ms: i64) ->
         | FileState::Torn { .. }
         | FileState::Unreadable(_) => 0,
     };
-    // Of a segment without a header nothing stays; the one before it, if there is one, is whole.
+    // A segment without a valid header is dropped entirely, so the cut moves to the end of the previous one, if any.
     let is_before =
         |file: &&FileInspection| file.kind == FileKind::Log && file.number + 1 == bad.number;
     let before = shard.files.iter().find(is_before).filter(|_| within == 0);

@@ -22,7 +22,7 @@ const KEPT_REPLY_BYTES: usize = 1024;
 pub struct Effect<'a> {
     /// The database of its key.
     pub database: u32,
-    /// Its row.
+    /// The command's metadata.
     pub command: &'static Command,
     /// The request, without the database.
     pub args: Args<'a>,
@@ -118,7 +118,7 @@ pub(super) fn replay_selected(
     replay_within(keyspace, now, requests, selects, false)
 }
 
-/// Blocks do not nest.
+/// Replays the effects in a compressed block. Blocks do not nest.
 fn replay_block(keyspace: &mut Keyspace, now: Now, block: &Block<'_>) -> Result<(), String> {
     let replayed = block.expand(|requests| replay_within(keyspace, now, &requests, |_| true, true));
     replayed.map_err(|_| "BLOCK, whose compressed data is damaged")?
@@ -146,6 +146,7 @@ fn replay_within(
         }
         let (database, request) = split_effect(args);
         keyspace.select(database);
+        // Snapshots also hold access data and consumer times, which are not commands.
         if let Some((key, access)) = Access::parse(request) {
             return keyspace.restore_access(key, access, now.unix);
         } else if keyspace.restore_consumer(request, now) {

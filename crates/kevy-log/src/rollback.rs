@@ -77,7 +77,7 @@ pub(super) async fn roll_back(disk: &mut impl Disk, layout: Layout) -> Result<()
         )
         .await?;
     }
-    // Before anything is written: the new copy may have filled the disk.
+    // Remove the new copy's files before writing the manifests, since they may have filled the disk.
     for image in &images {
         remove_unnamed(disk, layout, &image.manifest).await?;
     }

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_effect_returns_its_loans_and_ends_the_replay() {
+    fn a_failed_effect_ends_the_replay_and_borrowed_keys_are_put_back() {
         let lines = ["SET b 1", "RENAME a b", "SET c 1"];
         assert_eq!(
             replayed(4, &lines),

@@ -25,7 +25,7 @@ pub struct Scrub {
     /// Bytes that must be granted before the next operation. Negative if some are left over.
     debt_bytes: i64,
     is_busy: bool,
-    /// A file is damaged until the first segment of this generation is later than this one.
+    /// The layout and last segment at the time damage was found. The damage is gone once a snapshot supersedes that segment.
     damaged: Option<(Layout, u64)>,
 }
 
@@ -130,7 +130,7 @@ impl Scrub {
         let checked = match result {
             Ok(bytes) => pass.check(bytes),
             Err(fault) if fault.is_loss() => Err(format!("{}: {fault}", pass.file())),
-            // A lack of descriptors, for example, says nothing about the file.
+            // Other errors, such as a lack of descriptors, do not mean that the file is damaged.
             Err(_) => Ok(false),
         };
         match (checked, pass.step) {
@@ -243,7 +243,7 @@ impl Pass {
         };
         let mut bytes = piece;
         if let (FileKind::Log, Some(length)) = (kind, length) {
-            // What follows may be in the middle of being written.
+            // Bytes beyond this length are ignored, since they may be partly written.
             bytes = &piece[..(piece.len() as u64).min(length - self.offset) as usize];
         }
         self.offset += bytes.len() as u64;

@@ -23,7 +23,7 @@ const FRAME_BYTES: usize = 256 * 1024;
 /// How many bytes may wait behind a write before the walk over the keys pauses. They gather in one frame: a shard completes one
 /// write per turn at most, so a busy one must write much at once.
 const WAITING_BYTES: usize = 1024 * 1024;
-/// What the encoding adds to a word at most.
+/// The most bytes that the encoding adds to one command argument.
 const WORD_HEAD_BYTES: usize = 10;
 
 /// A stamp that is filled in later has room for any `u64`.
@@ -36,7 +36,7 @@ pub struct SnapshotWriter {
     pub file: Arc<str>,
     /// Its number.
     pub number: u64,
-    /// The state at this position of the log is in it.
+    /// The log position whose state the snapshot holds.
     pub position: u64,
     next_frame: FrameBuffer,
     /// What waits to be written; the first of them is being written if `is_writing`.
@@ -46,7 +46,7 @@ pub struct SnapshotWriter {
     end: u64,
     /// Up to where of the file was written.
     written: u64,
-    /// How much longer it would be without compression.
+    /// How many bytes compression has saved.
     pub(crate) saved_bytes: u64,
     /// The entries of the first frame before a stamp that is not known yet.
     before_stamp: Option<BytesMut>,
@@ -108,7 +108,7 @@ impl SnapshotWriter {
         self.next_frame.append(|out| push_note(out, note));
     }
 
-    /// Ends the first frame, which stays short for those who read nothing else.
+    /// Writes the stamp and ends the first frame, which is kept short for readers that need nothing else.
     pub(crate) fn stamp(&mut self, stamp: Stamp) {
         if let Some(mut entries) = self.before_stamp.take() {
             stamp.push(&mut entries, STAMP_DIGITS);

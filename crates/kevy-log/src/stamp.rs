@@ -5,10 +5,10 @@ use bytes::BytesMut;
 use kevy_proto::log::{Requests, push_effects};
 use kevy_proto::resp::RequestBuffer;
 
-/// How the encoding of such a request begins.
+/// The first bytes of an encoded `STAMP` request.
 const PREFIX: &[u8] = b"\x04\x05STAMP";
 
-/// When a snapshot was begun, and of what.
+/// The start time and data size of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     /// In Unix milliseconds; 0 if it is not known.

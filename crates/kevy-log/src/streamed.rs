@@ -1,4 +1,4 @@
-//! A snapshot that travels: its entries in frames, as in a file, with nothing in front of them.
+//! A snapshot that is streamed to a replica: the same frames as in a file, without the file header.
 
 use super::pieces::{FRAME_BYTES, Joiner, framed, in_frames};
 use bytes::{Buf, Bytes, BytesMut};

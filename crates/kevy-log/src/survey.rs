@@ -26,7 +26,7 @@ pub struct Survey {
     /// For each run that rolled back, the last epoch that it kept. The run wrote nothing else until
     /// that decision was durable on all shards.
     skipped: BTreeMap<u64, u64>,
-    /// The same for the ends of the logs, if those runs found a prerequisite unmet.
+    /// For each run that found a dependency on a lost write, the ends of the logs that it saw.
     ends: BTreeMap<u64, Ends>,
     /// The latest epoch met.
     epoch: u64,
@@ -34,7 +34,7 @@ pub struct Survey {
     needs: Vec<(ShardId, u64)>,
     /// Where this log ends, once that is known.
     end: Option<u64>,
-    /// Its last file, and the same place there.
+    /// The last file of this log, and the offset of `end` in it.
     end_in_file: (Arc<str>, u64),
     /// The last part with prerequisites that a later one calls settled, and its run.
     last_settled: Option<(u64, TransactionId, OpenPart)>,
@@ -58,9 +58,9 @@ struct OpenPart {
     participants: Vec<ShardId>,
     epoch: u64,
     is_isolated: bool,
-    /// A snapshot has it, so it was settled.
+    /// The part is in a snapshot, so its transaction was settled.
     is_in_snapshot: bool,
-    /// The prerequisites before it.
+    /// The positions that other logs must reach for this part to be valid.
     needs: Vec<(ShardId, u64)>,
 }
 
@@ -106,7 +106,7 @@ impl OpenParts {
         last.flatten()
     }
 
-    /// As a snapshot states it.
+    /// Converts the open parts to the form that a snapshot stores.
     pub fn surveyed(&self, run: u64) -> SurveyedRun {
         let open = self.open.iter();
         let open = open.map(|(id, part)| (*id, part.participants.clone()));
@@ -119,7 +119,7 @@ impl OpenParts {
     }
 }
 
-/// What all surveys together say.
+/// What recovery keeps and rolls back, decided from the surveys of all logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
     /// Of each run the transactions that are not to be carried out.
@@ -255,8 +255,8 @@ impl Survey {
         self.ends.clear();
     }
 
-    /// What a snapshot said of the log before it. It took the place of the log only when all of its parts were settled; only
-    /// that it has them is still of interest.
+    /// Takes over a snapshot's list of transactions. They were all settled before it replaced the log, so only their
+    /// presence matters.
     fn adopt(&mut self, runs: &[SurveyedRun]) {
         for surveyed in runs {
             self.begin_run(surveyed.run);
@@ -279,8 +279,8 @@ impl Survey {
         }
     }
 
-    /// For a snapshot: what is known so far, by runs in their order. Whether earlier runs are settled is said again behind
-    /// it, by who takes the snapshot.
+    /// The transactions to record in a snapshot, by run and in order. The caller logs separately whether earlier runs
+    /// are settled.
     pub fn surveyed_runs(&self) -> Vec<SurveyedRun> {
         let empty = OpenParts::default();
         let surveyed = |run: &u64| self.runs.get(run).unwrap_or(&empty).surveyed(*run);
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_before_one_that_knows_them_to_be_settled_need_no_proof() {
+    fn transactions_of_runs_marked_as_settled_are_not_reported_as_incomplete() {
         // Shard 1 forgot run 5 when it took a snapshot in run 6, which every shard had begun.
         let mut first = survey(5, &[part(id(0, 1), 0, &[0, 1])]);
         first.begin_run(6);
@@ -585,7 +585,7 @@ mod tests {
             let mut kept = [0; 3];
             for sequence in 0..50 {
                 let participants: Vec<u16> = (0..3).filter(|_| rng.below(2) == 0).collect();
-                // Settled is what every shard had synced a while ago.
+                // A transaction counts as settled some time after every shard has synced it.
                 let settled_below = if rng.below(4) == 0 {
                     kept = [logs[0].len(), logs[1].len(), logs[2].len()];
                     sequence

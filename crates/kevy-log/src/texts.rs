@@ -1,4 +1,4 @@
-//! The texts that say which files count, read from a data directory.
+//! Reads the layout and the manifests, which name the current files of a data directory.
 
 use super::directory::{DirectoryFault, list, perform};
 use super::manifest::{Files, LAYOUT_FILE, Layout, Manifest, ManifestFault, is_shard_file};

@@ -75,7 +75,7 @@ pub struct LogWriter {
     next_frame: FrameBuffer,
     /// The epoch of the entries in the open frame.
     epoch: u64,
-    /// When the first of them came.
+    /// When the first entry of the open frame was appended.
     collecting_since: Option<Instant>,
     /// Where the next segment is to begin; nothing is written from there on until it has.
     roll_at: Option<u64>,
@@ -92,7 +92,7 @@ pub struct LogWriter {
     /// Up to where the sync under way will make the log durable.
     syncing: Option<u64>,
     last_sync: Instant,
-    /// Before that `always` begins no sync.
+    /// Under `always`, no sync begins before this time.
     sync_after: Instant,
 
     /// The log must be synced up to here, whatever the policy.
@@ -297,7 +297,7 @@ impl LogWriter {
         })
     }
 
-    /// Under `always` nobody gains by a write before a sync can follow it, so entries gather for one.
+    /// Whether a write should wait. Under `always` it gains nothing until a sync can follow, so entries accumulate meanwhile.
     fn awaits_next_sync(&self) -> bool {
         self.policy == SyncPolicy::Always
             && self.syncing.is_some()
@@ -329,6 +329,7 @@ impl LogWriter {
 
     /// The frames of this segment that are not written, as far as one write takes them.
     fn unwritten(&self) -> Option<Bytes> {
+        // `frames` also keeps written frames until they are synced, so search back for the first unwritten one.
         let (mut first, mut start) = (self.frames.len(), self.sealed);
         while start > self.written {
             first = first.checked_sub(1)?;
@@ -340,6 +341,7 @@ impl LogWriter {
             start <= limit
         });
         let frames: Vec<&[u8]> = fitting.map(|frame| &frame[..]).collect();
+        // Small frames are joined into one write. A single frame is written without a copy, whatever its size.
         if frames.len() > 1 {
             Some(frames.concat().into())
         } else {
@@ -411,7 +413,7 @@ impl LogWriter {
             return self.fail(now);
         }
         self.advance_synced(end);
-        // A sync of what came before says nothing of a write that fails.
+        // A successful sync of earlier data does not clear the failure of a later write.
         if self.written == self.roll_at.unwrap_or(self.sealed) {
             self.retry_at = None;
         }
@@ -490,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_is_handed_in_keeps_its_place_in_the_order_and_in_memory() {
+    fn a_prebuilt_frame_is_written_in_order_without_being_copied() {
         for frame_bytes in [FRAME_BYTES, 10] {
             let mut log = writer(SyncPolicy::Never);
             log.frame_bytes = frame_bytes;
@@ -545,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn always_syncs_at_once_and_collects_meanwhile() {
+    fn policy_always_syncs_at_once_and_batches_writes_during_the_sync() {
         let mut log = writer(SyncPolicy::Always);
         let first = append(&mut log, 1);
         let Some(Operation::Write {
@@ -595,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn everysec_syncs_sooner_to_hold_less() {
+    fn policy_everysec_syncs_early_when_much_data_is_unsynced() {
         let mut log = writer(SyncPolicy::EverySecond);
         let write = |log: &mut LogWriter| {
             log.append(at(1), 1, |out| out.resize(EARLY_SYNC_BYTES as usize / 2, 0));
@@ -637,7 +639,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_does_not_end_the_failure_of_a_write() {
+    fn a_successful_sync_does_not_clear_a_write_failure() {
         let mut log = writer(SyncPolicy::Always);
         for is_written in [true, false] {
             append(&mut log, 1);
@@ -651,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn never_syncs_only_to_bound_its_memory() {
+    fn policy_never_syncs_only_to_bound_its_memory() {
         let mut log = writer(SyncPolicy::Never);
         let now = at(100_000);
         for _ in 0..2 {
@@ -749,7 +751,7 @@ mod tests {
         for seed in 0..300 {
             let mut rng = Rng::from_seed(seed);
             let mut log = writer(POLICIES[rng.below(3) as usize]);
-            // Some stand in one frame each, some in pieces.
+            // Vary the frame size, so that some entries fit in one frame and others are split.
             log.frame_bytes = [FRAME_BYTES, 100, 16, 7][rng.below(4) as usize];
             let (mut cache, mut disk) = (Vec::new(), Vec::new());
             let (mut writes, mut syncs) = (VecDeque::new(), VecDeque::new());

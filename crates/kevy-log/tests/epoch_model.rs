@@ -184,18 +184,18 @@ fn a_pinned_epoch_is_collected_by_the_thread_that_unpins_it() {
 
 #[test]
 #[should_panic(expected = "a unit is split")]
-fn a_unit_without_a_pin_is_split() {
+fn the_model_detects_a_split_unit_if_its_epoch_is_not_pinned() {
     explore(Fault::NoPin, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "out of order")]
-fn an_epoch_that_is_pinned_before_the_latches_breaks_the_order() {
+fn the_model_detects_a_wrong_order_if_the_epoch_is_pinned_before_latching() {
     explore(Fault::PinBeforeLatches, transaction, two_turns);
 }
 
 #[test]
 #[should_panic(expected = "a commit is lost")]
-fn commits_stay_in_the_lanes_if_nobody_collects_after_an_unpin() {
+fn the_model_detects_stranded_commits_if_nobody_collects_after_an_unpin() {
     explore(Fault::NoCollectionAfterUnpin, transaction, two_turns);
 }

@@ -1,4 +1,4 @@
-//! What a running script asks of the server: `redis.call` and its kin.
+//! What a running script asks of the server: `redis.call` and its variants.
 
 use super::conversion::push_reply;
 use super::fault::place;
@@ -30,7 +30,7 @@ pub trait Host {
     }
 }
 
-/// What the functions of the host work with.
+/// The state available to the Rust functions that scripts call.
 pub(crate) struct Context<'a> {
     /// None while a library is loaded.
     pub(crate) host: Option<&'a mut dyn Host>,
@@ -38,17 +38,17 @@ pub(crate) struct Context<'a> {
     pub(crate) run: &'a mut Run,
 }
 
-/// What lasts for one run.
+/// The state of one script run.
 pub(crate) struct Run {
     pub(crate) limit: Limit,
     /// What replies the script gets, as it asked with `redis.setresp`.
     pub(crate) version: RespVersion,
     pub(crate) json: JsonOptions,
-    /// Where it has failed or was ended.
+    /// Where the script failed or was stopped.
     pub(crate) place: Option<Frame>,
     /// What the code of a library has registered so far.
     pub(crate) registered: Vec<Registered>,
-    /// Their names and descriptions.
+    /// The total size of the registered functions' names and descriptions.
     pub(crate) registered_bytes: usize,
 }
 
@@ -66,7 +66,7 @@ impl Run {
 }
 
 impl Context<'_> {
-    /// Looks at a script that has run for a while. Returns the instructions until the next look, or 0 to end it.
+    /// Checks the limits of a running script. Returns the number of instructions until the next check, or 0 to stop it.
     pub(crate) fn watch(&mut self, stack: &Stack<'_>) -> i32 {
         let Self { host, run, .. } = self;
         if run.limit.ended().is_some() {
@@ -82,9 +82,9 @@ impl Context<'_> {
         INSTRUCTIONS_PER_LOOK.into()
     }
 
-    /// Has the host carry out the command on the stack; its reply.
+    /// Runs the command on the stack on the host, and returns its reply.
     fn carry_out(&mut self, stack: &Stack<'_>) -> Result<&[u8], Raised> {
-        // A script can catch its end, and run on to its next loop or call of Lua.
+        // A stopped script can catch the error and run on until its next loop or Lua call, so its commands are refused here.
         if let Some(end) = self.run.limit.ended() {
             return Err(Raised::reply(end.text()));
         }
@@ -119,7 +119,7 @@ pub(crate) fn pcall(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<
     Ok(1)
 }
 
-/// `redis.acl_check_cmd`: everybody may do everything there is.
+/// `redis.acl_check_cmd`. kevy has no ACLs, so every known command is allowed.
 pub(crate) fn check(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Result<i32, Raised> {
     let Context { host, lasting, .. } = context;
     read_request(stack, &mut lasting.request)?;

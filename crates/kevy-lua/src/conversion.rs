@@ -147,7 +147,7 @@ pub(crate) struct Writer<'a, 'b> {
     reply: &'a mut Encoder<'b>,
     /// Where the result begins.
     mark: usize,
-    /// What the script set with `redis.setresp`: in RESP2 booleans are one and nothing.
+    /// The version that the script set with `redis.setresp`. In RESP2, `true` becomes 1 and `false` becomes null.
     script_version: RespVersion,
 }
 
@@ -183,7 +183,7 @@ impl<'a, 'b> Writer<'a, 'b> {
                 self.reply.boolean(value);
             }
             Value::Boolean(true) => self.reply.integer(1),
-            // The client is about to lose its connection.
+            // The rest is skipped, since a client over its output limit is disconnected.
             Value::Table if self.reply.is_over_limit() => {}
             Value::Table if depth >= RESULT_DEPTH => {
                 self.reply
@@ -269,7 +269,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             count -= 1;
             Ok(true)
         })?;
-        // The collector has meanwhile removed so many pairs of a weak table.
+        // Pad the reply for the pairs that the garbage collector has removed from a weak table since they were counted.
         (0..count * (1 + usize::from(has_values))).for_each(|_| self.reply.null());
         Ok(())
     }
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_nested_without_end_is_cut() {
+    fn conversion_of_endlessly_nested_tables_stops_at_a_depth_limit() {
         let mut state = State::new();
         let stack = &mut state.stack();
         let table = stack.push(Value::Table).unwrap();

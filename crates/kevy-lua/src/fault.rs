@@ -11,12 +11,12 @@ use std::borrow::Cow;
 pub(super) struct Fault {
     /// Code and text.
     pub(super) text: Vec<u8>,
-    /// Statistics know it already.
+    /// Whether the error statistics have already counted this error.
     pub(super) is_counted: bool,
 }
 
 impl Fault {
-    /// Of the error on top of the stack.
+    /// Reads the error on top of the stack.
     pub(super) fn of_top(stack: &mut Stack<'_>) -> Self {
         let error = stack.top();
         let value = stack.get(error);
@@ -41,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// What the client is told that ran `name`.
+    /// The error reply for the client that ran the script `name`.
     pub(super) fn reply(mut self, name: &str, place: Option<Frame>) -> ErrorReply {
         if let Some(Frame { source, line, .. }) = place {
             let line = format!(":{line}.");

@@ -3,7 +3,7 @@
 
 use kevy_proto::resp::ErrorReply;
 
-/// What a script or function says of itself.
+/// The flags that a script or function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScriptFlags(u8);
 
@@ -17,7 +17,7 @@ const NAMES: [(ScriptFlags, &str); 5] = [
 ];
 
 impl ScriptFlags {
-    /// It changes nothing.
+    /// The script does not write.
     pub const NO_WRITES: Self = Self(1);
     /// It may run when `maxmemory` is reached.
     pub const ALLOW_OOM: Self = Self(2);
@@ -25,7 +25,7 @@ impl ScriptFlags {
     pub const ALLOW_STALE: Self = Self(4);
     /// It does not run in a cluster.
     pub const NO_CLUSTER: Self = Self(8);
-    /// Its keys may be in several slots: here they always may.
+    /// The script's keys may be in several slots. kevy always allows that.
     pub const CROSS_SLOT: Self = Self(16);
 
     /// The flags in the first line of a script; `None` if that is no `#!` line.
@@ -47,7 +47,7 @@ impl ScriptFlags {
         named.map(|(flag, _)| *flag)
     }
 
-    /// Both.
+    /// The union of both sets of flags.
     #[must_use]
     pub(crate) fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -114,7 +114,7 @@ pub(crate) fn of_library(source: &[u8]) -> Result<(String, &[u8]), ErrorReply> {
     };
     let line = &source[2..end];
     let mut words = words(line);
-    // Behind a blank there is no engine.
+    // A space right after `#!` means that the engine name is empty.
     let engine = if line.first() == Some(&b' ') {
         b""
     } else {
@@ -155,10 +155,10 @@ pub(crate) fn of_library(source: &[u8]) -> Result<(String, &[u8]), ErrorReply> {
     Ok((name, &source[end..]))
 }
 
-/// The error for the name of a library or function that may not be.
+/// The error for an invalid name of a library or function.
 pub(super) const INVALID_NAME: &str = "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
-/// A name of a library or function, if it may be one.
+/// Returns the name of a library or function, if it is valid.
 pub(super) fn valid_name(name: &[u8]) -> Option<String> {
     let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let is_valid = !name.is_empty() && name.iter().all(allowed);

@@ -26,9 +26,9 @@ const FUNCTION_OVERHEAD_BYTES: usize = 96;
 pub struct Registered {
     /// Its name.
     pub name: String,
-    /// What it says it does.
+    /// The description that the function was registered with.
     pub description: Option<String>,
-    /// What it says of itself.
+    /// The flags that the function was registered with.
     pub flags: ScriptFlags,
     pub(crate) code: Code,
 }
@@ -107,7 +107,7 @@ impl Libraries {
         self.owners.len()
     }
 
-    /// What they need, in bytes, by estimate.
+    /// The estimated memory of all libraries, in bytes.
     pub fn len_bytes(&self) -> usize {
         self.bytes
     }
@@ -261,7 +261,7 @@ pub(super) fn register(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Resu
     if functions.len() >= FUNCTIONS_PER_LIBRARY {
         return Err(fault("too many functions in one library"));
     }
-    // One large string could describe every function.
+    // The copies are counted, since one large Lua string could be the description of every function.
     context.run.registered_bytes += name.len() + description.as_ref().map_or(0, String::len);
     check_size(context.run.registered_bytes)?;
     let code = Code::of_function(name.clone(), context.lasting.keeper.keep(stack)?, flags);
@@ -274,7 +274,7 @@ pub(super) fn register(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Resu
     Ok(0)
 }
 
-/// Of a name and a callback, which it pushes.
+/// Reads the positional form, a name and a callback, and pushes the callback.
 fn of_pair(stack: &mut Stack<'_>) -> Result<Registration, Raised> {
     let Some(name) = stack.argument(1).text() else {
         return Err(fault(
@@ -293,7 +293,7 @@ fn of_pair(stack: &mut Stack<'_>) -> Result<Registration, Raised> {
     })
 }
 
-/// Of named arguments; pushes the callback or nil.
+/// Reads the form with named arguments, and pushes the callback or nil.
 fn of_table(stack: &mut Stack<'_>) -> Result<Registration, Raised> {
     if stack.argument(1) != Value::Table {
         return Err(fault(

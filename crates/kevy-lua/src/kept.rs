@@ -37,7 +37,7 @@ impl Keeper {
         stack.push_kept(kept.number)
     }
 
-    /// Leaves to the collector what nobody refers to.
+    /// Releases the values whose Rust handles were dropped, so that Lua can collect them.
     pub(crate) fn release_dropped(&self, stack: &mut Stack<'_>) {
         let dropped = std::mem::take(&mut *self.0.lock());
         dropped.into_iter().for_each(|number| stack.release(number));

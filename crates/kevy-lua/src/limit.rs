@@ -13,7 +13,7 @@ const LOAD_INSTRUCTIONS: u64 = 1_000_000_000;
 const LOAD_TIME: Duration = Duration::from_millis(500);
 /// How long other clients wait at least between two looks at what they sent, once a script is slow.
 const BUSY_INTERVAL: Duration = Duration::from_millis(2);
-/// How often, in instructions, it is looked whether a script has run for too long.
+/// How many instructions run between two checks of a script's time limit.
 pub(crate) const INSTRUCTIONS_PER_LOOK: u16 = 1000;
 
 /// Why a script is ended.
@@ -28,7 +28,7 @@ pub(crate) enum End {
 }
 
 impl End {
-    /// What the client that ran it is told, without the place.
+    /// The error text for the client, without the script location.
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Killed => "ERR Script killed by user with SCRIPT KILL...",
@@ -38,19 +38,19 @@ impl End {
     }
 }
 
-/// Counts what the script at work uses.
+/// Counts what the running script uses.
 #[derive(Debug)]
 pub(crate) struct Limit {
     clock: Option<fn() -> Instant>,
     instructions: u64,
     began: Instant,
-    /// When others are looked at next; never while a library is loaded, which has less of both instructions and time.
+    /// When other clients are next served. `None` while a library loads, which has lower limits on instructions and time.
     busy_at: Option<Instant>,
     end: Option<End>,
 }
 
 impl Limit {
-    /// For a script that begins now and is slow after `patience`, or without that for the code of a library.
+    /// Starts the limits for a script that counts as slow after `patience`, or without that for loading a library.
     pub(crate) fn begin(clock: Option<fn() -> Instant>, patience: Option<Duration>) -> Self {
         let began = clock.map_or_else(Instant::default, |read| read());
         Self {
@@ -73,7 +73,8 @@ impl Limit {
         self.end
     }
 
-    /// [`INSTRUCTIONS_PER_LOOK`] more have run. If the script is slow, `attend` is told for how long, and says whether to kill it.
+    /// Checks the limits after [`INSTRUCTIONS_PER_LOOK`] more instructions. If the script is slow, `attend` gets its
+    /// running time, and decides whether to kill it.
     pub(crate) fn look(&mut self, attend: impl FnOnce(Duration) -> bool) {
         self.instructions += u64::from(INSTRUCTIONS_PER_LOOK);
         let now = self.clock.map_or(self.began, |read| read());

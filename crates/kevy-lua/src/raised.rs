@@ -3,23 +3,23 @@
 use super::ffi::{MEMORY_BYTES, Slot, Stack};
 use super::value::Value;
 
-/// The field by which an error says that statistics know it.
+/// The field that marks an error table as already counted in the statistics.
 const IS_COUNTED: &str = "ignore_error_stats_update";
 
 /// An error of a function of the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Raised {
-    /// As a library of Lua says it: a text, behind the place of the caller.
+    /// A message prefixed with the caller's location, as Lua's own libraries raise it.
     Text(Vec<u8>),
-    /// A text without a place.
+    /// A message without a location.
     Bare(&'static str),
     /// The argument of this number is not what the function takes.
     Argument(Slot, String),
-    /// As a reply of the server: with its code, and for scripts a table.
+    /// A server error reply with its code, which scripts see as a table.
     Reply {
         /// Code and text.
         text: Vec<u8>,
-        /// Statistics know it already.
+        /// Whether the error statistics have already counted this error.
         is_counted: bool,
     },
     OutOfMemory,
@@ -40,7 +40,7 @@ impl Raised {
         Self::Text(text.into())
     }
 
-    /// Pushes what scripts see of it.
+    /// Pushes the error in the form that scripts see.
     #[cold]
     pub(crate) fn push(self, stack: &mut Stack<'_>) -> Result<Slot, Self> {
         let text = match self {
@@ -97,7 +97,7 @@ pub(crate) fn push_error(
     Ok(table)
 }
 
-/// Whether statistics know an error that a script has as a table.
+/// Whether an error table of a script is already counted in the statistics.
 pub(crate) fn is_counted_error(stack: &mut Stack<'_>, table: Slot) -> bool {
     stack.read_field(table, IS_COUNTED, |value| value == Value::Boolean(true)) == Ok(true)
 }

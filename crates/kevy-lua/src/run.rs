@@ -47,7 +47,7 @@ pub enum Outcome {
     Failed {
         /// What to reply.
         error: ErrorReply,
-        /// Whether it is counted.
+        /// Whether the error statistics have already counted this error.
         is_counted: bool,
     },
 }

@@ -20,7 +20,7 @@ use kevy_proto::time::Instant;
 use std::ffi::CStr;
 use std::fmt;
 
-/// When so many bytes more are in use after a run than were alive at the last full collection, there is another one.
+/// A full collection follows a run once memory exceeds the live size at the last one by this many bytes.
 const KEPT_GARBAGE_BYTES: usize = 16 * 1024 * 1024;
 /// When so many bytes are alive after a run, compiled scripts are forgotten.
 const COMPILED_BYTES: usize = MEMORY_BYTES / 4;
@@ -32,7 +32,7 @@ const GARBAGE_PERCENT: i32 = 120;
 const SMALL_HEAP_GARBAGE_PERCENT: i32 = 250;
 const SMALL_HEAP_BYTES: usize = 4 * 1024 * 1024;
 
-// What stays at the bottom of the stack.
+// The fixed slots at the bottom of the Lua stack.
 pub(crate) const GLOBALS: Slot = 1;
 pub(crate) const ERROR_HANDLER: Slot = 2;
 pub(crate) const KEYS_NAME: Slot = 3;
@@ -200,7 +200,7 @@ impl Vm {
         if self.used_bytes() > COMPILED_BYTES && !self.scripts.is_empty() {
             self.forget_scripts();
         }
-        // In proportion to what is alive, so that collections cost a constant per allocated byte.
+        // The threshold grows with the live size, so that collections cost a constant per allocated byte.
         let alive = self.used_bytes();
         let garbage = KEPT_GARBAGE_BYTES.max(alive / 2);
         self.collect_above_bytes = alive + garbage.min(MEMORY_BYTES.saturating_sub(alive) / 2);

@@ -100,8 +100,8 @@ fn a_range_of_unpack_that_overflows_is_refused() {
 
 #[test]
 fn the_name_of_a_chunk_survives_a_collection_while_it_is_parsed() {
-    // Only the parser knows the part of the name before the zero. After an empty piece it reads again before a function
-    // refers to the name, and the other strings would take its memory.
+    // The chunk name is cut at the zero byte, so only the parser refers to that string. An empty piece makes it read
+    // again before any function holds the name, and a collection then could free it.
     let script = "
         local pieces, others = {'', 'error(\"x\")'}, {}
         local chunk = load(function()
@@ -309,7 +309,7 @@ fn a_function_runs_only_in_the_lua_that_loaded_it() {
 }
 
 #[test]
-fn server_is_another_name_of_redis() {
+fn the_server_global_is_an_alias_of_redis() {
     let vm = &mut vm();
     assert_eq!(
         run(vm, "return server == redis and server.call('a', 'b')"),

@@ -128,7 +128,7 @@ impl Stack<'_> {
     }
 }
 
-/// As C converts a double to a 64-bit integer on our machines: what does not fit becomes the least.
+/// Converts a double to a 64-bit integer as C does on x86-64: a value out of range becomes `i64::MIN`.
 pub(crate) fn truncated(number: f64) -> i64 {
     if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&number) {
         number as i64
@@ -212,7 +212,7 @@ fn general(number: f64, digits: usize) -> String {
     shortened(&format!("{number:.decimals$}")).to_owned()
 }
 
-/// Without the zeros behind a decimal point that say nothing.
+/// Removes trailing zeros after the decimal point.
 fn shortened(digits: &str) -> &str {
     if digits.contains('.') {
         digits.trim_end_matches('0').trim_end_matches('.')
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_no_integer_becomes_the_least() {
+    fn an_out_of_range_number_converts_to_the_minimum_integer() {
         assert_eq!(truncated(3.99), 3);
         assert_eq!(truncated(-3.99), -3);
         assert_eq!(truncated(2f64.powi(63)), i64::MIN);
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_ways_to_show_a_number_agree_with_the_long_one() {
+    fn fast_paths_of_number_formatting_agree_with_the_general_one() {
         let mut rng = Rng::from_seed(7);
         for _ in 0..20_000 {
             let size = 10u64.pow(rng.below(18) as u32 + 1);

@@ -28,7 +28,7 @@ pub enum Action {
     /// The move that `begin_move` accepted has ended. The error is the text of a reply, starting
     /// with its code.
     MoveEnded(Result<(), String>),
-    /// For the simulator's observer.
+    /// An event for the simulator's observer.
     Notice(Notice),
 }
 

@@ -131,7 +131,7 @@ impl Identity {
         Self { mutation, ..self }
     }
 
-    /// Sets whose directory this is. A member that runs on another's leaves that name until its copy counts.
+    /// Sets the directory's owner. A member that runs on another's directory keeps the old owner until its copy has caught up.
     #[doc(hidden)]
     pub fn set_owner(&mut self, owner: NodeId) {
         (self.owner, self.saved) = (owner, None);
@@ -194,7 +194,7 @@ impl Identity {
         (own.hello, own.list) = (Some(hello), self.group().map(|_| self.members.status()));
         own.redis.clone_from(&self.redis);
         own.missing_peer = self.members.missing_from(to).map(ToString::to_string);
-        // A removed member is told so while it runs. Its address may be another's afterwards.
+        // A removed member is notified only while it is still running, since its address may later belong to another.
         let is_gone = self.members.is_removed(&self.membership.members()[to].id)
             && peer.heard_at.is_none_or(|at| at + self.down_after <= now);
         (self.state != State::Reading && !is_gone).then(|| self.members.checksum())
@@ -444,7 +444,7 @@ impl Identity {
         match self.file.handle(result, now) {
             Some(SmallFileEvent::Read(bytes)) => self.recall(&bytes, now),
             Some(SmallFileEvent::Replaced) => {
-                // None if another group's id was adopted meanwhile.
+                // No list is pending if another group's id was adopted during the write.
                 if let Some(list) = self.writing.take() {
                     self.members.handle_stored(&list, now);
                     if let State::Drawn(group) = self.state {

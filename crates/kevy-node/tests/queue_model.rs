@@ -172,18 +172,18 @@ fn epoch_closes_during_a_unit(process: &Arc<Process>) {
 }
 
 #[test]
-fn a_batch_behind_a_unit_has_no_earlier_epoch() {
+fn a_batch_that_runs_after_a_unit_never_has_an_earlier_epoch() {
     explore(Fault::None, epoch_closes_during_a_unit);
 }
 
 #[test]
 #[should_panic(expected = "epochs run backwards")]
-fn a_unit_that_ignores_queued_batches_is_logged_behind_them() {
+fn the_model_detects_a_wrong_log_order_if_a_unit_ignores_queued_batches() {
     explore(Fault::IgnoredPins, epoch_closes_during_a_unit);
 }
 
 #[test]
-fn a_batch_that_one_store_has_shown_is_in_the_other() {
+fn a_batch_visible_in_one_store_is_visible_in_the_other() {
     explore(Fault::None, reads_store_by_store);
 }
 
@@ -198,31 +198,31 @@ fn all_stores_run_batches_once_and_in_one_order() {
 }
 
 #[test]
-fn a_batch_behind_a_unit_has_no_earlier_time() {
+fn a_batch_that_runs_after_a_unit_never_sees_an_earlier_time() {
     explore(Fault::None, clock_ticks);
 }
 
 #[test]
 #[should_panic(expected = "half a batch")]
-fn parts_that_are_queued_one_by_one_show_half_a_batch() {
+fn the_model_detects_a_half_visible_batch_if_parts_are_queued_separately() {
     explore(Fault::QueuedOneByOne, reads_store_by_store);
 }
 
 #[test]
 #[should_panic(expected = "opposite orders")]
-fn parts_that_are_queued_one_by_one_run_in_opposite_orders() {
+fn the_model_detects_opposite_orders_if_parts_are_queued_separately() {
     explore(Fault::QueuedOneByOne, two_senders);
 }
 
 #[test]
 #[should_panic(expected = "half a batch")]
-fn a_unit_that_catches_up_without_the_permit_sees_half_a_batch() {
+fn the_model_detects_a_half_visible_batch_if_a_unit_skips_the_permit() {
     explore(Fault::NoPermitForUnits, reads_both_stores);
 }
 
 #[test]
 #[should_panic(expected = "time runs backwards")]
-fn a_batch_that_reads_the_clock_before_it_is_counted_runs_in_the_past() {
+fn the_model_detects_a_stale_time_if_a_batch_reads_the_clock_too_early() {
     explore(Fault::EarlyClock, clock_ticks);
 }
 

@@ -32,7 +32,7 @@ pub struct StoredEntry {
 /// Why entries cannot be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missing {
-    /// The first of them is no longer kept.
+    /// The first requested entry is no longer kept.
     #[error("the backlog starts at offset {first_kept}")]
     TooOld {
         /// The offset of the oldest entry that is kept.
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_stays_even_if_it_is_larger_than_all_that_may_be_kept() {
+    fn the_newest_entry_is_kept_even_if_it_exceeds_the_limit() {
         let mut backlog = Backlog::new(100, 0);
         push(&mut backlog, 10);
         push(&mut backlog, 5000);

@@ -94,14 +94,14 @@ pub enum ReplicaEvent {
     Frame(DecodedFrame),
     /// The stream cannot continue from the reader's position, so a snapshot follows.
     SnapshotBegin {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
     },
     /// The next bytes of the new state.
     SnapshotChunk(Bytes),
-    /// The new state is complete and came as it was sent. Before this it must not be used.
+    /// The snapshot is complete and verified. It must not be used before this event.
     SnapshotEnd {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
         /// The totals against which the snapshot was verified.
         totals: SnapshotTotals,

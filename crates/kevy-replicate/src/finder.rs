@@ -23,9 +23,9 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long an answer may take. Release 0.1.0 gives none.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long better answers are waited for, after one that does not settle the question.
+/// How long to wait for a better answer after one that does not identify the primary for certain.
 const DECISION_DELAY: Duration = Duration::from_secs(1);
-/// How long the upstream has to answer before members that it has not named itself are asked. It may have left their cluster.
+/// How long the upstream has to answer before stored or configured members are asked. It may have left their cluster.
 const UPSTREAM_GRACE: Duration = Duration::from_secs(1);
 /// How many probes are under way at most.
 const MAX_PROBES: usize = 12;
@@ -56,7 +56,7 @@ pub struct Finder {
     epoch: Epoch,
     /// The group named by the first upstream that had a group id. No other group is followed.
     group: Option<Addressee>,
-    /// The member that has said at `upstream` that it is the primary.
+    /// The name of the member at `upstream`, once it has confirmed that it is the primary.
     name: Option<NodeId>,
     members: Vec<Address>,
     /// `members` are of an earlier run or of the settings, and no member has been heard yet.
@@ -90,7 +90,7 @@ struct Candidate {
 }
 
 impl Finder {
-    /// For a replica that was told to follow `upstream`. It does nothing until that has named members.
+    /// A finder for a replica that was told to follow `upstream`. It is idle until the upstream has sent a member list.
     pub fn new(upstream: Address) -> Self {
         Self {
             given: upstream.clone(),
@@ -136,7 +136,7 @@ impl Finder {
         &self.upstream
     }
 
-    /// Gives it members to ask if the upstream is down from the start. No effect once members were named.
+    /// Supplies members to ask if the upstream is down from the start. This has no effect once a member list was received.
     pub fn suggest(&mut self, mut members: Vec<Address>, now: Instant) {
         if self.members.is_empty() && !members.is_empty() {
             members.truncate(MAX_ADDRESSES);
@@ -266,7 +266,7 @@ impl Finder {
 
     /// A primary with its lease knows a majority, so its list replaces the old one. The lists of others only add to it.
     fn learn(&mut self, from: &Address, members: &mut Members) {
-        // A table of loopback addresses means the member's machine, not this one.
+        // Loopback addresses in the list refer to the answering member's machine, not to this one.
         for address in members.addresses.iter_mut().chain(&mut members.primary) {
             if is_loopback(&address.host) && !is_loopback(&from.host) {
                 address.host.clone_from(&from.host);

@@ -11,7 +11,8 @@ const MAX_MESSAGES: usize = 16;
 
 pub(crate) const STRANGER: &str = "The server at the upstream's address";
 
-/// Whether a server that has said that it is `found` is the expected one. One that names no member checks the name itself.
+/// Whether a server that identifies itself as `found` is the `expected` one. If it names no member, it checks the name
+/// on its side.
 pub(crate) fn is_expected(expected: Addressee, found: Addressee) -> bool {
     found.check(Some(expected)).is_ok() || expected.check(Some(found)).is_ok()
 }

@@ -25,14 +25,14 @@ pub struct DecodedFrame {
 pub enum SnapshotMarker {
     /// A snapshot of the state at this offset follows.
     Begin {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
     },
     /// The next bytes of the snapshot.
     Chunk(Bytes),
     /// The snapshot is complete.
     End {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
         /// The totals over all chunks, for verification.
         totals: SnapshotTotals,

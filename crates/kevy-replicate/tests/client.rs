@@ -94,7 +94,7 @@ fn client_reads_frames_from_the_beginning_and_acknowledges_them() {
         assert_eq!(frame.payload, effects(number, 100));
         assert!(frame.entry().is_ok());
     }
-    // The next that comes is a heartbeat; whoever waits for it has acknowledged everything.
+    // The next event is a heartbeat. The client acknowledges everything before it waits for that.
     let event = client.next_event().expect("a heartbeat").expect("sound");
     let next_offset = Some(51);
     let epoch = Some(Epoch(3));
@@ -124,7 +124,7 @@ fn client_resumes_from_its_position() {
 }
 
 #[test]
-fn an_offset_of_no_history_is_answered_with_a_snapshot() {
+fn an_offset_without_a_history_id_is_answered_with_a_snapshot() {
     let state = Bytes::from(vec![7; 5000]);
     let server = serve(source(50), state.clone());
     let mut client = ReplicaClient::connect(server.addr, "r1", 20).expect("accepted");
@@ -179,7 +179,7 @@ fn refusals_and_timeouts_are_reported() {
 }
 
 #[test]
-fn a_client_keeps_to_the_group_that_it_has_learned() {
+fn a_client_refuses_another_group_than_the_one_it_first_followed() {
     let connect = |digit: &str, expected| {
         let mut source = crate::conversations::source(1 << 20, 3);
         source.set_identity(Addressee::parse(

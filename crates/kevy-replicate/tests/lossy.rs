@@ -15,7 +15,7 @@ enum Step {
     Cut,
     Unreachable,
     Reachable,
-    /// The replica does not learn of the ends of connections, for as long as it is unlucky.
+    /// Sets whether the replica fails to notice closed connections.
     HalfOpen(bool),
     /// The replica takes its time to apply what it was given.
     Lazy(bool),

@@ -258,7 +258,7 @@ impl World {
         }
     }
 
-    /// Shards that have to come as far as a snapshot may be there.
+    /// Checks whether the shards that must catch up with a snapshot have done so.
     fn ask_awaited(&mut self) {
         for (index, shard) in self.shards.iter().enumerate() {
             let id = ShardId(index as u16);
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// Lets go what has been found to go together.
+    /// Releases the entries that all of their shards have received.
     fn release(&mut self) {
         while let Some(release) = self.together.poll_release() {
             self.releases += 1;

@@ -1,4 +1,4 @@
-//! Who answers what: the view of all scopes that each shard looks at before it carries out a command.
+//! The view of all scopes, which each shard checks before it runs a command.
 
 use crate::{ScopeIndex, ScopeTable, Touched};
 use alloc::vec::Vec;
@@ -6,10 +6,10 @@ use core::fmt;
 use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
 
-/// What a command on a scope is told.
+/// How a member responds to a command on a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It is carried out here.
+    /// The command runs on this member.
     Here,
     /// `-MISDIRECTED writer is <host:port>`: another member writes this.
     Misdirected(NodeId),
@@ -20,22 +20,22 @@ pub enum Answer {
     Fenced,
 }
 
-/// What this member is to a scope.
+/// This member's role for a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Posture {
-    /// It writes.
+    /// This member accepts writes.
     Open,
-    /// It has taken over, and writes as soon as it is remembered that it has: call `Ownership::handle_first_write`.
+    /// This member has taken over, and accepts writes once that is stored: call `Ownership::handle_first_write`.
     FirstWrite,
-    /// Another one writes.
+    /// The named member is the writer.
     Elsewhere(NodeId),
-    /// Nobody writes: the scope is on its way to this member.
+    /// Nobody writes, because the scope is moving to the named member.
     Moving(NodeId),
-    /// It has no majority.
+    /// This member has no majority, and refuses writes.
     Fenced,
 }
 
-/// All scopes as one member sees them at one time. Shards hold copies; it says by itself when it is too old.
+/// One member's view of all scopes. Shards hold copies, which include the times at which their leases end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     pub(crate) own: NodeId,
@@ -71,7 +71,7 @@ impl View {
         Self { own, stances }
     }
 
-    /// What a write to a scope is told at `now`.
+    /// The response to a write to a scope at `now`.
     pub fn answer(&self, scope: ScopeIndex, now: Instant) -> Answer {
         let leased = self.may_acknowledge(scope, now);
         match self.posture(scope) {
@@ -83,7 +83,7 @@ impl View {
         }
     }
 
-    /// What a read of a scope is told. Whoever has a complete copy answers, also without a lease.
+    /// The response to a read of a scope. Any member with a complete copy serves it, even without a lease.
     pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
         let stance = self.stances[scope.index()];
         match stance.posture {
@@ -94,7 +94,8 @@ impl View {
         }
     }
 
-    /// The one other member that writes all of these scopes, if there is one. Unlike a redirection, it is never a step on the way.
+    /// The other member that writes all of these scopes, if there is one. A redirection may name an intermediate
+    /// member, but this never does.
     pub fn foreign_writer(&self, touched: &Touched) -> Option<NodeId> {
         let mut writers = touched.scopes.iter().map(|scope| {
             let stance = self.stances[scope.index()];
@@ -109,7 +110,7 @@ impl View {
         self.stances[scope.index()].is_vacant
     }
 
-    /// What a read of several scopes is told.
+    /// The response to a read of several scopes.
     ///
     /// # Errors
     /// No member has all of them.
@@ -125,8 +126,7 @@ impl View {
         })
     }
 
-    /// What a write to several scopes is told: what each of them is told, if that is the same. Whoever writes keys of no scope is
-    /// not looked at here.
+    /// The response to a write to several scopes, if they have one writer. Keys under no scope are not considered.
     ///
     /// # Errors
     /// They belong to different writers.
@@ -158,7 +158,7 @@ impl View {
         self.stances[scope.index()].until.is_some()
     }
 
-    /// What this member is to a scope, while its lease lasts.
+    /// This member's role for a scope, assuming that its lease has not ended.
     pub fn posture(&self, scope: ScopeIndex) -> Posture {
         self.stances[scope.index()].posture
     }
@@ -205,7 +205,7 @@ fn writer(answer: Answer) -> Option<NodeId> {
     }
 }
 
-/// Of two answers of one writer, the one that keeps a write out.
+/// The more restrictive of two answers for the same writer.
 fn sterner(one: Answer, other: Answer) -> Answer {
     match (one, other) {
         (Answer::Here, other) | (Answer::Misdirected(_), other @ Answer::Quiesced(_)) => other,
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_ends_by_itself() {
+    fn a_lease_expires_without_an_update_of_the_view() {
         let view = view();
         let answer = |scope, now| view.answer(ScopeIndex(scope), at(now));
         assert_eq!(answer(0, 9), Answer::Here);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_answered_where_the_keys_are() {
+    fn reads_are_served_only_by_members_that_have_the_keys() {
         let mut view = view();
         let answers: Vec<_> = (0..5).map(|at| view.answer_read(ScopeIndex(at))).collect();
         let (here, elsewhere) = (Answer::Here, Answer::Misdirected(id("b")));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn several_scopes_have_one_answer_or_are_refused() {
+    fn a_request_over_scopes_with_different_writers_gets_crossscope() {
         assert_eq!(all(&[]), Ok(Answer::Here));
         assert_eq!(all(&[0, 4]), Ok(Answer::Fenced));
         assert_eq!(all(&[2, 3]), Ok(Answer::Quiesced(id("b"))));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_alone_names_one_writer_or_all_of_them() {
+    fn writer_of_returns_the_common_writer_or_an_error_naming_all_writers() {
         let members = [id("a"), id("b")];
         let table = ScopeTable::parse("p=a|b,q=b,r=b", &members)
             .unwrap()

@@ -1,11 +1,11 @@
-//! What a machine is configured with.
+//! The configuration of scope ownership.
 
 use crate::{ScopeIndex, ScopeTable};
 use alloc::vec::Vec;
 use core::time::Duration;
 use kevy_proto::election::NodeId;
 
-/// What a machine is configured with.
+/// The configuration of scope ownership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// This member.
@@ -16,9 +16,9 @@ pub struct Config {
     pub members_checksum: u32,
     /// The scopes.
     pub table: ScopeTable,
-    /// The constants.
+    /// The timeouts and intervals.
     pub timing: Timing,
-    /// What becomes of what a fallback accepted.
+    /// What happens to a scope that a fallback has written, when its writer returns.
     pub handback: Handback,
     /// For tests only.
     #[doc(hidden)]
@@ -73,18 +73,18 @@ pub enum Handback {
     Auto,
 }
 
-/// The constants. In service, `lease` and `down_after` are those of the election, which also checks them against each other.
+/// The timeouts and intervals. In production, `lease` and `down_after` come from the election, which validates them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timing {
-    /// How often a member says what it knows of scopes.
+    /// The interval between heartbeats.
     pub beat: Duration,
     /// For how long a holder may acknowledge after it sent a round that a majority answered.
     pub lease: Duration,
-    /// For how long a member upholds nobody else after it heard a holder.
+    /// How long after hearing a scope's holder a member grants its lease to nobody else.
     pub down_after: Duration,
     /// How long a claim waits for a majority before it is tried again in a new term.
     pub claim_retry: Duration,
-    /// How long writes wait for a move before it is off: from the quiesce to the commit. Also how long a copy may stand still.
+    /// How long a move may block writes, or its copy may stall, before it is aborted.
     pub quiesce_limit: Duration,
 }
 
@@ -100,32 +100,32 @@ impl Default for Timing {
     }
 }
 
-/// What a machine can be made to do wrong. For tests only.
+/// A deliberate bug, for tests only.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Mutation {
-    /// Nothing.
+    /// No bug.
     #[default]
     None,
     /// A holder accepts writes without a lease.
     SkipLease,
     /// The lease counts from the arrival of answers.
     LeaseFromArrival,
-    /// A member upholds another although it is bound: a fallback's own suspicion is enough.
+    /// A member grants a lease to a fallback although its promise to the holder has not expired.
     ForgetDownAfter,
-    /// What is to be remembered is taken for durable at once, and never written, if it is whom a member upholds.
+    /// A member treats a lease grant as durable, and never writes it.
     ForgetGrant,
-    /// The same, if it is that a fallback has accepted a write.
+    /// A fallback treats the record of its first write as durable, and never writes it.
     ForgetFirstWrite,
-    /// The same, if it is that a scope was given away by a move.
+    /// A source treats the commit of a move as durable, and never writes it.
     ForgetCommit,
     /// A source commits when it has sent everything, before the target has said `+OK`.
     CommitBeforeOk,
     /// A returning writer gets the scope back although the fallback accepted writes.
     GiveAfterWrites,
-    /// A target takes what is staged for its own when it is sealed, before the source has committed.
+    /// A target applies the staged keys once they are complete, before the source has committed.
     ApplyWhenSealed,
-    /// A target forgets what is staged upon any word of the source that does not name the move, however old.
+    /// A target drops the staged keys on any heartbeat of the source that does not name the move, however old.
     TrustOldWords,
     /// A fallback does not follow its scope, and takes over all the same.
     TakeOverEmpty,

@@ -17,14 +17,14 @@ pub enum Effect {
     /// Make this the content of `scopes.meta`, then call `handle_persisted` with the version. If another such effect follows before it
     /// is done, only the later one has to be carried out.
     Persist {
-        /// Grows with each.
+        /// Increases with each `Persist`.
         version: u64,
         /// The file.
         memory: ScopeMemory,
     },
-    /// Give this to all shards: from now on it says who answers what.
+    /// Pass this view to all shards, which check commands against it from now on.
     Publish(View),
-    /// A scope is this member's to write since now. Nothing else has to be done: the view says so.
+    /// This member has become the writer of a scope. No action is needed, since the view reflects it.
     Opened {
         /// The scope.
         scope: ScopeIndex,
@@ -100,7 +100,7 @@ pub enum Effect {
         /// What to say.
         result: Result<(), String>,
     },
-    /// For the log.
+    /// An event to log.
     Report(Report),
 }
 
@@ -115,7 +115,7 @@ pub struct MoveReport {
     pub to: NodeId,
     /// What came of it.
     pub outcome: Outcome,
-    /// How far it had come.
+    /// The phase that the move had reached.
     pub phase: MovePhase,
     /// How long writes were refused.
     pub quiesced: Duration,
@@ -125,19 +125,19 @@ pub struct MoveReport {
     pub bytes: u64,
 }
 
-/// What is worth knowing.
+/// An event to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// There was no readable memory: this member upholds nobody before it has learned from enough others whom they uphold.
+    /// The stored state was unreadable. This member grants no lease until enough others have told it the current holders.
     MemoryLost,
-    /// It has learned it.
+    /// This member has recovered its lost state from the others.
     MemoryLearned,
-    /// The memory is that of another member: it came here with that member's data.
+    /// The stored state is another member's, and was copied here with its data.
     MemoryCopied {
         /// Whose it was.
         from: NodeId,
     },
-    /// A fallback asks to be upheld, since the holder is down.
+    /// A fallback asks for the lease, because the holder is down.
     TakingOver {
         /// The scope.
         scope: ScopeIndex,
@@ -151,7 +151,7 @@ pub enum Report {
         /// To whom.
         to: NodeId,
     },
-    /// This member holds a scope no more: another one was upheld in a newer term.
+    /// This member has lost a scope, because another was granted it in a newer term.
     Superseded {
         /// The scope.
         scope: ScopeIndex,

@@ -17,9 +17,9 @@ pub enum MovePhase {
     Beginning,
     /// The next keys are being read.
     Reading,
-    /// They are on their way.
+    /// Keys are being sent to the target.
     Sending {
-        /// They are the last.
+        /// Whether these are the last keys.
         last: bool,
     },
     /// The target makes everything durable.
@@ -28,16 +28,16 @@ pub enum MovePhase {
     Committing,
 }
 
-/// Why a move is off.
+/// Why a move was aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MoveFault {
     /// The target refused, or could not be reached; with its reply.
     Target(String),
     /// The target is not heard any more.
     TargetDown,
-    /// Somebody called it off.
+    /// The move was aborted on request.
     Called,
-    /// Writes have waited long enough.
+    /// Writes were blocked for too long.
     TooLong,
     /// The source has lost its majority, or the scope.
     NotWriter,
@@ -48,7 +48,7 @@ pub enum MoveFault {
 pub enum Outcome {
     /// The target is the writer.
     Committed,
-    /// The source is, as before.
+    /// The move was aborted, and the source remains the writer.
     Aborted(MoveFault),
 }
 
@@ -100,10 +100,10 @@ pub enum TargetRefusal {
     /// Another move to this target is unfinished.
     #[error("ERR another move to this server is in progress; retry when it has ended")]
     Busy,
-    /// What was given away earlier is still being deleted here.
+    /// The keys of an earlier move away from this member are still being deleted.
     #[error("ERR the scope's former keys are still being deleted here; retry later")]
     Leftover,
-    /// It has lost its memory, and does not know yet who writes what.
+    /// The target has lost its stored state, and does not know the writers yet.
     #[error("ERR this server has not learned the scopes' writers yet; retry later")]
     Blank,
     /// No such move was begun here, or it is over.
@@ -112,13 +112,13 @@ pub enum TargetRefusal {
     /// A frame is missing, or comes before the one before it was answered.
     #[error("ERR a frame of the move arrived out of order")]
     OutOfTurn,
-    /// It is not as many frames, keys and bytes as were announced.
+    /// The numbers of frames, keys or bytes differ from those announced.
     #[error("ERR the received data is incomplete")]
     Count,
     /// A key was refused.
     #[error("ERR key '{}' was refused: {reason}", .key.escape_ascii())]
     Item {
-        /// Which.
+        /// The refused key.
         key: Vec<u8>,
         /// Why, with its code: `WRONGTYPE ...`, `OOM ...`.
         reason: String,

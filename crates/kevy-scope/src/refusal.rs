@@ -29,7 +29,7 @@ pub enum MoveRefusal {
     /// This member has no majority.
     #[error("NOREPLICAS primary lost quorum; writes fenced")]
     Fenced,
-    /// It took over, and nobody has written since: what is to be moved is what the former writer has.
+    /// This member took over as a fallback and has accepted no write, so the keys to move are still the former writer's.
     #[error(
         "ERR this server took the scope over as its fallback and has accepted no write: the former writer has the keys and gets the scope back when it returns"
     )]
@@ -45,16 +45,16 @@ pub enum MoveRefusal {
 /// Why an operator cannot make this member the writer of a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TakeoverRefusal {
-    /// It does not know yet who writes what.
+    /// This member does not know the current writers yet.
     #[error("ERR this server has not learned the scopes' writers yet; retry later")]
     Blank,
-    /// This member is up, and has all keys.
+    /// The named member is up, and has all keys.
     #[error("ERR '{0}' is up and has all keys of the scope; use MOVE-SCOPE on its writer")]
     NotNeeded(NodeId),
-    /// It is the writer.
+    /// This member is already the writer.
     #[error("ERR this server already writes the scope")]
     AlreadyWriter,
-    /// This member is up, and its copy would be replaced by a worse one.
+    /// The named member is up, and its copy would be replaced by an older one.
     #[error(
         "ERR '{0}' has a more recent copy of the scope, which would be lost; run SCOPE TAKEOVER there, or stop it first"
     )]

@@ -7,7 +7,7 @@ use kevy_proto::scope::{ScopeMemory, ScopeState, Term};
 pub enum Memory {
     /// What its file says; an empty memory if there is no file, but a readable ballot.
     Known(ScopeMemory),
-    /// Neither is there, or the file cannot be read.
+    /// There is neither a state file nor a ballot, or the file cannot be read.
     Lost,
     /// What its file says, with what it knows of its copies.
     Stored(ScopeState),

@@ -30,7 +30,7 @@ pub struct Scope {
     pub writer: NodeId,
     /// Who does while the writer is down.
     pub fallback: Option<NodeId>,
-    /// The scope of the longest prefix that this one's begins with.
+    /// The scope with the longest prefix that this scope's prefix begins with.
     enclosing: Option<ScopeIndex>,
 }
 
@@ -60,13 +60,13 @@ pub enum ScopeFault {
     /// An entry is not `prefix=writer` or `prefix=writer|fallback`.
     #[error("'{0}' in scopes is not <prefix>=<writer> or <prefix>=<writer>|<fallback>")]
     Shape(String),
-    /// An entry's prefix is none.
+    /// An entry's prefix is invalid.
     #[error("'{0}' in scopes: {1}")]
     Prefix(String, PrefixFault),
     /// An entry's prefix ends with `*`, as if it were a pattern.
     #[error("'{0}*' in scopes: a prefix is not a pattern; write '{0}'")]
     Pattern(String),
-    /// An entry names a member by what is no name.
+    /// An entry has an invalid member name.
     #[error("'{0}' in scopes: {1}")]
     Id(String, NodeIdFault),
     /// An entry names a member that is not in the table of members. No longer a fault: see [`ScopeTable::absent_members`].
@@ -88,7 +88,7 @@ pub enum ScopeFault {
     TooMany(usize),
 }
 
-/// What an operator should know of a table that is right.
+/// A warning about a valid table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScopeWarning {
     /// A fallback takes over with a majority of the members, and without the writer there is none.
@@ -175,7 +175,7 @@ impl ScopeTable {
         let after = self
             .named()
             .partition_point(|scope| scope.prefix.as_bytes() <= key);
-        // Every prefix of the key is also a prefix of the last one that does not come after the key.
+        // Any prefix that matches the key is also a prefix of the last table entry that sorts at or before the key.
         let mut candidate = after.checked_sub(1).map(|at| ScopeIndex(at as u16));
         while let Some(index) = candidate {
             let scope = self.scope(index);
@@ -214,7 +214,7 @@ impl ScopeTable {
         found.ok().map(|at| ScopeIndex(at as u16))
     }
 
-    /// A scope whose keys some keys with this prefix are, or the other way round.
+    /// A scope whose prefix begins with this one, or with which this one begins.
     pub fn overlapping(&self, prefix: &[u8]) -> Option<ScopeIndex> {
         let inside = |scope: &Scope| scope.prefix.as_bytes().starts_with(prefix);
         let at = self.named().iter().position(inside);
@@ -258,7 +258,7 @@ impl ScopeTable {
     }
 }
 
-/// Of scopes in order, of which one stands behind all prefixes of its own.
+/// Finds a scope's enclosing scope. The scopes are sorted, so each comes after all of its prefixes.
 fn enclosing(scopes: &[Scope], at: usize) -> Option<ScopeIndex> {
     let prefix = scopes[at].prefix.as_bytes();
     let encloses = |scope: &Scope| prefix.starts_with(scope.prefix.as_bytes());
@@ -280,7 +280,7 @@ fn check_pair(one: &Scope, other: &Scope) -> Result<(), ScopeFault> {
     }
 }
 
-/// The holder of a term that has none.
+/// The placeholder id for a term without a holder.
 pub(crate) fn nobody() -> NodeId {
     NodeId::new(UNSCOPED).expect("it is a valid name")
 }
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_say_what_to_do() {
+    fn errors_include_advice() {
         for (setting, text) in [
             (
                 "app:",
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn two_members_cannot_fall_back() {
+    fn a_fallback_in_a_group_of_two_gives_a_warning() {
         let table = parse("x=a|b").unwrap().unwrap();
         assert!(table.warning(2).is_some());
         assert!(table.warning(3).is_none());
@@ -441,7 +441,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_lookup_is_what_a_look_at_all_finds(
+        fn a_lookup_agrees_with_a_linear_search(
             prefixes in prop::collection::btree_set("[ab]{1,4}", 1..12),
             key in "[abc]{0,6}",
         ) {

@@ -40,7 +40,7 @@ pub struct Spool {
     pub shape: Shape,
     /// The state that it holds.
     pub history: History,
-    /// The keys that it replaces may have writes that it lacks.
+    /// The keys to be replaced may have writes that this full sync lacks, so they must be saved first.
     pub must_save: bool,
 }
 

@@ -41,7 +41,7 @@ pub struct History {
     position: Position,
     /// The last record of each earlier branch that this history includes, the oldest first.
     ancestors: Vec<Position>,
-    /// Records lead from this offset to the position. Copies were merged here, so an earlier one needs a full sync.
+    /// The earliest offset from which records lead to `position`. Copies were merged there, so an older copy needs a full sync.
     base: u64,
 }
 

@@ -39,7 +39,7 @@ impl Shape {
         let mut parts: Vec<_> = inner
             .filter(|other| other.starts_with(stem) && *other != stem)
             .collect();
-        // A stem sorts directly before those within it, which make no difference to this domain.
+        // After sorting, each prefix is directly followed by those nested in it, which do not affect this domain's keys.
         parts.sort_unstable();
         parts.dedup_by(|later, earlier| later.starts_with(*earlier));
         parts.extend([stem, "="]);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shape_changes_only_with_the_keys_of_its_domain() {
+    fn the_shape_of_a_prefix_changes_only_if_a_prefix_is_nested_in_it() {
         let (before, after) = (stems(&["", "a:", "b:"]), stems(&["b:", "a:x:", "a:", ""]));
         let same = ["", "a:", "b:"].map(|stem| Shape::of(stem, &before) == Shape::of(stem, &after));
         assert_eq!(same, [true, false, true]);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_a_region_leaves_those_within_it() {
+    fn setting_a_region_does_not_change_nested_regions() {
         let all = stems(&["", "a:", "a:x:"]);
         let (mut values, selection) = (
             Regions::uniform(&all[0], 1),

@@ -44,7 +44,7 @@ pub struct Status {
     pub ballot: Ballot,
     /// Its role in that term.
     pub role: RoleName,
-    /// The round of that term's winner upon which it has last promised to vote for nobody else.
+    /// The winner's heartbeat round for which this member last promised to vote for nobody else.
     pub promise: Option<u64>,
     /// The member would vote in the next term.
     pub is_free: bool,

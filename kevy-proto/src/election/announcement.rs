@@ -54,7 +54,7 @@ pub struct Announcement {
     pub missing_peer: Option<String>,
     /// Before the first election: the branches that led to the sender's data, if it has any.
     pub branches: Vec<HistoryId>,
-    /// With scopes: the keys of which the heartbeat has no word.
+    /// With scopes: the status of key regions that the heartbeat itself does not cover.
     pub regions: Vec<RegionStatus>,
     /// `host:port` of the Redis that the group follows, as far as the sender knows.
     #[doc(hidden)]

@@ -11,7 +11,7 @@ pub(super) mod kind {
     pub(crate) const ACCEPT: u8 = 3;
     pub(crate) const REFUSE: u8 = 4;
     pub(crate) const HANDOVER: u8 = 5;
-    /// No part of the election, and so apart from its kinds.
+    /// An announcement is not an election message, so its code is outside their range.
     pub(crate) const ANNOUNCE: u8 = 32;
 }
 

@@ -45,7 +45,7 @@ pub struct Heartbeat {
     /// The number of the round this belongs to: larger with each round of one run of the sender, and beginning anywhere in
     /// another.
     pub round: u64,
-    /// What the sender last had from the receiver.
+    /// The last round that the sender received from the receiver.
     pub echo: Option<Echo>,
     /// The newest epoch of which the sender knows that its primary has given it up.
     pub resigned: Epoch,
@@ -59,7 +59,7 @@ pub struct Heartbeat {
     pub stream_port: Option<u16>,
 }
 
-/// What a member last had from another.
+/// The last heartbeat round that a member received from another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Echo {
     /// The round.

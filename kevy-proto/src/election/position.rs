@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn covering_is_shard_by_shard() {
+    fn a_position_covers_another_only_if_it_does_on_every_shard() {
         assert!(of(&[(2, 5), (2, 5)]).covers(&of(&[(2, 5), (1, 9)])));
         assert!(!of(&[(2, 9), (2, 4)]).covers(&of(&[(2, 1), (2, 5)])));
         assert!(!of(&[(2, 9)]).covers(&of(&[(2, 1), (2, 5)])));

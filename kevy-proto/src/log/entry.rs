@@ -81,7 +81,7 @@ pub struct Piece<'a> {
     pub bytes: &'a [u8],
 }
 
-/// What a log told about the transactions of one run that may have to be proven to other shards.
+/// The transactions of one run in a log, for which other shards may still need proof.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SurveyedRun {
     /// The run.
@@ -103,16 +103,15 @@ pub struct TransactionPart {
     pub settled_below: u64,
     /// The shards whose logs must have a part, this one included.
     pub participants: Vec<ShardId>,
-    /// When it took place. Shards count epochs by one clock and tell each other theirs, so that whatever depends on something
-    /// has no earlier epoch. A set of epochs from the first on is a state that makes sense.
+    /// The epoch of the transaction. Shards count epochs by one clock and exchange them, so nothing has an earlier
+    /// epoch than what it depends on. The entries up to any epoch therefore form a consistent state.
     pub epoch: u64,
     /// Nobody saw the transaction's changes before they were durable everywhere, so it can be
     /// dropped without the entries that follow.
     pub is_isolated: bool,
 }
 
-/// Why bytes are not a valid entry. Behind a checksum that is right it means that whoever wrote
-/// them was wrong, or newer.
+/// Why bytes are not a valid entry. If their checksum is right, the writer had a bug or is a newer version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryFault {
     /// The bytes end too early, or a number is out of range.
@@ -432,7 +431,7 @@ impl<'a> Entries<'a> {
         })
     }
 
-    /// Walks over requests, so that reading them later cannot fail.
+    /// Validates the requests up front, so that reading them later cannot fail.
     fn requests(&mut self) -> Result<Requests<'a>, EntryFault> {
         let count = self.bounded_count()? as u64;
         let start = self.rest;

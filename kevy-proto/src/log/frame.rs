@@ -113,7 +113,7 @@ pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault
 /// A crash may leave any mixture of old and new bytes where writes were not durable yet, also whole frames behind torn
 /// ones. Only a frame that says that the log was durable beyond the fault proves that it was.
 pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
-    // A frame's position must be the one it is found at, so that hardly any other place passes for one.
+    // A frame records its own position, so arbitrary bytes are very unlikely to pass for one.
     let starts = 1..bytes.len().saturating_sub(FRAME_HEADER_BYTES);
     let witness = starts
         .filter(|start| u64_at(bytes, start + 8) == position + *start as u64)

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn only_labels_are_removed() {
+    fn removing_event_labels_keeps_all_other_effects() {
         let plain = entry(&["SET EVENT 1", "@3 DEL k"]);
         assert_eq!(without_labels(&plain), None);
         let labelled = entry(&[

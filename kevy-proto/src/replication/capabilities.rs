@@ -32,7 +32,7 @@ pub struct Capabilities {
     pub group: bool,
     /// The pair `MEMBER`: its name among the members of a cluster that elects.
     pub member: Option<NodeId>,
-    /// The pair `TO`: any other server is to refuse it.
+    /// The handshake option `TO`: the server that the replica expects. Any other must refuse it.
     pub addressee: Option<Addressee>,
 }
 

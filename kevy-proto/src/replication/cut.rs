@@ -1,4 +1,4 @@
-//! Cuts: points in all streams of a primary, before which lies a prefix of its history.
+//! A cut is a point in each of a primary's streams, such that the entries before them form a consistent state.
 
 use super::push::{CUT, ORDERED, push_frame};
 use bytes::{BufMut, BytesMut};
@@ -11,7 +11,7 @@ pub struct CutRange {
     pub first: u64,
     /// The last number. It is not below the first.
     pub last: u64,
-    /// The last entry before them.
+    /// The offset of the last entry before these cuts.
     pub offset: u64,
 }
 

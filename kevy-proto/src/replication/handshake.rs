@@ -21,7 +21,7 @@ const MAX_TEXT_BYTES: usize = 512;
 pub struct Handshake {
     /// The last entry the replica has applied; 0 says that its key space is empty.
     pub from: u64,
-    /// Its name: visible ASCII, which keeps its place over reconnections.
+    /// The replica's name in visible ASCII, which identifies it across reconnections.
     pub id: String,
     /// The epoch of the state at `from`.
     pub epoch: Option<Epoch>,
@@ -79,7 +79,7 @@ pub enum RequestFault {
 pub struct Terms {
     /// The epoch the primary writes in.
     pub epoch: Epoch,
-    /// When it continues: the offset that was asked for. When all is replaced: what the primary had reached.
+    /// For a partial resync, the offset that was requested. For a full sync, the primary's current offset.
     pub offset: u64,
     /// How many shards the primary has, if it says so.
     pub shards: Option<u16>,

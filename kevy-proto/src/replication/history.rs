@@ -26,7 +26,7 @@ pub struct Branch {
     pub id: HistoryId,
     /// The epoch all its entries carry.
     pub epoch: Epoch,
-    /// The offset it set out from: its first entry has the next one.
+    /// The offset at which the branch forks. Its first entry has the next offset.
     pub start: u64,
 }
 
@@ -39,16 +39,16 @@ pub struct History {
 /// The replication position of a shard. It is stored with the data, and must never be ahead of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// The branches that led to it.
+    /// The history branches that led to this position.
     pub history: History,
-    /// The last entry that is part of it.
+    /// The offset of the last entry that the state includes.
     pub offset: u64,
 }
 
 /// How a replica's state relates to a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
-    /// It is a state that this history went through.
+    /// The replica's state is a prefix of this history.
     Continues,
     /// The two histories agree up to this offset; what the replica has beyond it is of another
     /// branch.
@@ -80,7 +80,7 @@ impl History {
         self.branches.is_empty()
     }
 
-    /// A new branch sets out from the state at `offset`; branches that began later never led to it.
+    /// Starts a new branch at `offset`, and drops the branches that began after it.
     pub fn fork(&mut self, id: HistoryId, epoch: Epoch, offset: u64) {
         self.cut(offset);
         if self.branches.len() == MAX_BRANCHES {
@@ -93,8 +93,8 @@ impl History {
         });
     }
 
-    /// The name and the epoch for the next branch of a writer that no group has elected. Epochs cannot go back, so on a group's data
-    /// it is the name that keeps these writes from counting as the group's.
+    /// The id and the epoch of the next branch of a writer that no group has elected. Epochs cannot decrease, so on a
+    /// group's data the id marks these writes as outside the group.
     #[doc(hidden)]
     pub fn next_unelected(&self, random: u128) -> (HistoryId, Epoch) {
         match self.tip().map_or(Epoch(0), |tip| tip.epoch) {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_continues_up_to_where_its_branch_was_left() {
+    fn a_replica_can_resume_only_up_to_the_fork_point_of_its_branch() {
         let judge = |id, epoch, offset| history().judge(Some(id), Some(Epoch(epoch)), offset, 170);
         assert_eq!(judge(A, 1, 1), Continuity::Continues);
         assert_eq!(judge(A, 1, 100), Continuity::Continues);
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn the_empty_key_space_continues_only_a_history_from_nothing() {
+    fn an_empty_replica_can_resume_only_a_history_that_began_empty() {
         assert_eq!(history().judge(None, None, 0, 170), Continuity::Continues);
         let imported = History::begin(A, Epoch(0), 1);
         assert_eq!(imported.judge(None, None, 0, 1), Continuity::Unknown);
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fork_forgets_what_did_not_lead_to_it() {
+    fn a_fork_drops_the_branches_that_began_after_the_fork_point() {
         let mut history = history();
         history.fork(HistoryId(0xd), Epoch(3), 120);
         assert_eq!(

@@ -8,7 +8,7 @@ use core::ops::Range;
 /// What was read from a primary. Bytes are given as where they stand in the buffer that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamMessage {
-    /// What becomes of a handshake; also an error, and a full synchronization, at any later time.
+    /// The answer to a handshake. An error or a full sync can also be announced at any later time.
     Answer(Answer),
     /// An entry of the log.
     Entry(EntryFrame),

@@ -25,9 +25,10 @@ pub enum Push {
     Members(Members),
     /// Before the answer to a handshake: this connection carries cuts.
     Ordered,
-    /// Cuts lie here.
+    /// A range of cuts at this point of the stream.
     Cut(CutRange),
-    /// Before the answer, or once there is an id: whom the replica is to expect from now on.
+    /// The group identity that the replica must expect from now on. It precedes the handshake's answer, or follows once
+    /// the group has an id.
     Group(Addressee),
     /// A kind that this version does not know.
     Unknown,

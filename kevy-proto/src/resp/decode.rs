@@ -267,13 +267,13 @@ impl Decoder {
             return Err(ProtocolError::InvalidBulkLength);
         }
         let arrived = line.len() - header.length_bytes;
-        // `length` is below the largest limit, yet a caller may choose that limit.
+        // The addition saturates, because the caller may have set the length limit arbitrarily high.
         let whole = length.saturating_add(LINE_END_BYTES) <= arrived;
         let start = self.understood_bytes + header.length_bytes;
         Ok(whole.then_some(Span { start, length }))
     }
 
-    /// Any header: one that has not arrived whole, one that is wrong, a negative one.
+    /// The slow path for headers that are incomplete, malformed or negative.
     #[cold]
     fn unusual_header(
         &mut self,

@@ -134,7 +134,7 @@ impl Decimal {
         decimal
     }
 
-    /// Keeps the digits from the first to the last that is not zero; gives the number of zeros before.
+    /// Stores the digits without leading and trailing zeros. Returns the number of leading zeros.
     fn take(&mut self, digits: impl Iterator<Item = u8>) -> i32 {
         let (mut leading_zeros, mut trailing_zeros) = (0, 0);
         for digit in digits {
@@ -164,7 +164,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_notation_is_that_of_c() {
+    fn doubles_are_formatted_as_in_c() {
         let cases = [
             (0.0, "0"),
             (-0.0, "-0"),

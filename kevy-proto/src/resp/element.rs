@@ -11,7 +11,7 @@ pub const MAX_REPLY_ELEMENTS: usize = u32::MAX as usize;
 pub const MAX_REPLY_LINE_BYTES: usize = 64 * 1024;
 const LINE_END: &[u8; 2] = b"\r\n";
 
-/// What stands between two boundaries of a reply.
+/// One element of a reply: a value, or the header of an aggregate.
 pub(super) enum Element<'a> {
     Leaf(Leaf<'a>),
     Open {

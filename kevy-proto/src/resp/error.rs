@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_repeated_as_they_are() {
+    fn error_texts_quote_input_bytes_verbatim() {
         let rendered = |error: ErrorReply| {
             let mut line = BytesMut::new();
             error.render(&mut line);

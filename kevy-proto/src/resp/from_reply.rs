@@ -30,7 +30,7 @@ impl FromReply for Reply {
     }
 }
 
-/// `OK`, whatever the word is.
+/// Accepts any status reply, such as `OK`.
 impl FromReply for () {
     fn from_reply(reply: Reply) -> Result<Self, ValueFault> {
         values::done(reply)

@@ -44,7 +44,7 @@ pub(super) struct Header {
     pub(super) length_bytes: usize,
 }
 
-/// A whole header with a short number that is not negative: all that honest clients send. `None` means: look closer.
+/// The fast path for a complete header with a short, non-negative number. `None` leaves the header to the slow path.
 #[inline]
 pub(super) fn usual_header(line: &[u8], kind: u8) -> Option<Header> {
     // Almost every header has one or two digits: their bytes are looked at together, before any loop.
@@ -57,7 +57,7 @@ pub(super) fn usual_header(line: &[u8], kind: u8) -> Option<Header> {
         }
         [first, ref digits @ ..] if first == kind => {
             let (number, length) = unsigned(digits)?;
-            // The kind, the digits, and a line end of which the second byte only has to be there.
+            // The header is the type byte, the digits and a line end, whose second byte is not checked.
             let length_bytes = 1 + length + LINE_END_BYTES;
             (length_bytes <= line.len()).then_some((number, length_bytes))?
         }

@@ -92,7 +92,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn the_line_quotes_the_byte_itself_and_the_text_escapes_it() {
+    fn the_error_reply_has_the_raw_byte_and_the_display_text_escapes_it() {
         for (byte, line, text) in [
             (b'x', &b"'x'"[..], "'x'"),
             (b'\r', b"' '", "' '"),

@@ -101,7 +101,7 @@ impl ReplyDecoder {
                 return None;
             }
             let whole = self.open.pop()?;
-            // An attribute vanishes: the reply that it describes comes next, in its place.
+            // Attributes are dropped. The reply that they describe follows, and takes their place.
             reply = whole.kind.build(whole.items)?;
         }
         Some(reply)

@@ -41,7 +41,7 @@ impl ValueFault {
     }
 }
 
-/// What a store refuses that a program may want to tell apart.
+/// The kinds of error reply that a program may want to tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The key holds another type than the command works on.
@@ -103,7 +103,7 @@ pub fn is_null(reply: &Reply) -> bool {
     matches!(reply, Reply::Null | Reply::NullArray)
 }
 
-/// `OK`, whatever the word is.
+/// Accepts any status reply, such as `OK`.
 ///
 /// # Errors
 /// For any other reply.

@@ -18,15 +18,15 @@ pub struct BeatEnvelope {
     pub beat: Beat,
 }
 
-/// What a member says of all scopes. Every word of it is durable at the sender.
+/// A member's statement on all scopes. The sender has stored all of it durably.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Beat {
     /// The number of the round this belongs to: larger with each round of one run of the sender, and beginning anywhere in another.
     pub round: u64,
-    /// The newest round of the receiver that the sender had. If the sender says that the receiver holds a term, it upholds nobody
-    /// else for `down_after` since it had that round.
+    /// The receiver's newest round that the sender has seen. If the sender names the receiver as a holder, it supports
+    /// no other for `down_after` from then.
     pub echo: Option<u64>,
-    /// The sender has lost its memory, or a part of it: of the scopes of which it says nothing it upholds nobody.
+    /// The sender has lost some or all of its stored state, and supports no holder for the scopes that it omits.
     pub blank: bool,
     /// One for each scope.
     pub words: Vec<Word>,
@@ -60,7 +60,7 @@ pub enum Standing {
     Claims,
     /// The member asks for votes, because this term, and all before it, were given up.
     Succeeds {
-        /// The newest that was given up.
+        /// The newest term that was given up.
         given_up: Term,
     },
     /// A majority has voted for the member in this term.

@@ -80,7 +80,7 @@ impl Fields {
                 Some(())
             }
             tag::WORD => {
-                // One more than the table has: the keys under no scope.
+                // The limit allows one entry more than `MAX_SCOPES`, for the keys under no scope.
                 let word = (self.words.len() <= MAX_SCOPES).then(|| word(bytes))??;
                 self.words.push(word);
                 Some(())
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_beat_fits() {
+    fn the_longest_heartbeat_fits_in_a_frame() {
         let long = NodeId::new(&"n".repeat(32)).unwrap();
         let word = Word {
             prefix: Prefix::new(&"p".repeat(128)).unwrap(),
@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_beat_round_trips_and_the_election_skips_it(envelope in envelopes()) {
+        fn a_heartbeat_round_trips_and_the_election_decoder_skips_it(envelope in envelopes()) {
             let bytes = encoded(&envelope);
             prop_assert_eq!(is_beat(&bytes), Some(true));
             let skipped = decode_frame(&bytes).unwrap().unwrap();
@@ -287,13 +287,13 @@ mod tests {
         }
 
         #[test]
-        fn a_partial_beat_waits_for_more_bytes(envelope in envelopes(), at in any::<prop::sample::Index>()) {
+        fn a_partial_heartbeat_waits_for_more_bytes(envelope in envelopes(), at in any::<prop::sample::Index>()) {
             let bytes = encoded(&envelope);
             prop_assert_eq!(decode_beat(&bytes[..at.index(bytes.len())]), Ok(None));
         }
 
         #[test]
-        fn a_changed_beat_causes_no_panic(
+        fn a_corrupted_heartbeat_causes_no_panic(
             envelope in envelopes(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         ) {

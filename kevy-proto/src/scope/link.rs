@@ -26,7 +26,7 @@ pub const MAX_CONTROL_FRAME_BYTES: usize = 64 * 1024;
 pub struct Heartbeat {
     /// Terms and leases.
     pub envelope: BeatEnvelope,
-    /// One for each word of the beat.
+    /// The copy status of each scope in the heartbeat.
     pub copies: Vec<CopyStatus>,
 }
 
@@ -79,7 +79,7 @@ pub struct Subscription {
     pub tables: u32,
     /// The scope.
     pub prefix: Prefix,
-    /// The term in which it upholds the writer.
+    /// The term in which the follower supports the writer.
     pub term: Term,
     /// The position of the follower's copy, if it is known.
     pub position: Option<StreamPosition>,
@@ -163,7 +163,7 @@ impl LinkFrame {
         put_frame(out, |out| self.put_body(out));
     }
 
-    /// Returns the kind.
+    /// Appends the frame's body, and returns its kind.
     fn put_body(&self, out: &mut BytesMut) -> u8 {
         let (kind, numbers, rest): (u8, &[u64], &[u8]) = match self {
             Self::Heartbeat(heartbeat) => {
@@ -212,7 +212,7 @@ impl Heartbeat {
     }
 }
 
-/// `put_body` returns the kind.
+/// Appends a frame whose body `put_body` writes. That function returns the frame's kind.
 fn put_frame(out: &mut BytesMut, put_body: impl FnOnce(&mut BytesMut) -> u8) {
     let start = out.len();
     out.put_bytes(0, HEADER_BYTES);

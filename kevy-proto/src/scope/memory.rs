@@ -1,5 +1,5 @@
-//! What a member must not forget of scopes: the terms it knows, whom it upholds in them, what it has given away, and what it keeps
-//! for another.
+//! The stored state of scopes: the terms that a member knows, their holders, the terms that it has given up, and the
+//! keys of unfinished moves.
 //!
 //! ```text
 //! kevy scopes 1
@@ -47,9 +47,9 @@ const FORMAT: u32 = 1;
 /// What a member must not forget.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ScopeMemory {
-    /// Whose memory it is.
+    /// The member that wrote this state.
     pub node: NodeId,
-    /// What it knew of other scopes is lost, and not learned again yet.
+    /// The member has lost its state for the other scopes, and has not relearned it yet.
     pub forgotten: bool,
     /// One record for each scope that has state to store.
     pub scopes: Vec<ScopeRecord>,
@@ -387,7 +387,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_memory_round_trips(memory in memories()) {
+        fn the_stored_scope_state_round_trips(memory in memories()) {
             prop_assert_eq!(ScopeMemory::decode(memory.encode().as_bytes()), Ok(memory));
         }
 

@@ -52,7 +52,7 @@ use core::fmt;
 /// The most scopes of a table: a beat names each of them.
 pub const MAX_SCOPES: usize = 64;
 
-/// Counts who holds a scope; each has at most one holder, ever. 0 belongs to the writer that the table of scopes names.
+/// The number of a scope's period of ownership. Each term has at most one holder. Term 0 belongs to the configured writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 

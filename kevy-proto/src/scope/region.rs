@@ -1,4 +1,5 @@
-//! What a heartbeat says of keys that no word covers. It travels in the announcement, and earlier releases skip it.
+//! The status of key regions that a heartbeat's scopes do not cover. It travels in the announcement, and earlier
+//! releases skip it.
 //!
 //! ```text
 //! flags:u8  newest:u64,u64  complete:u64,u64  prefix      flags: 1 is a scope, 2 is loading, 4 has a complete copy, 8 has all writes

@@ -20,7 +20,7 @@ const SCOPE_FIELD: &[u8] = b"kevy-scope-";
 /// The longest reply to `INFO members`.
 const INFO_BYTES: u64 = 1 << 20;
 
-/// What a member has of a scope; the best is last.
+/// How complete a member's copy of a scope is, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Holding {
     Nothing,

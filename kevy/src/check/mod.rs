@@ -79,7 +79,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
         };
         return Ok((format!("{text}{verdict}\n"), is_whole));
     }
-    // A lock makes the directory it is in.
+    // Check for data first, because taking the lock would create the directory.
     if !has_data(directory) {
         return Err(CheckError::NoData(directory.display().to_string()));
     }
@@ -122,7 +122,7 @@ fn inspect(disk: &mut FileDisk) -> Result<Inspection, CheckError> {
     let mut progress = |bytes: u64| {
         if told.elapsed() >= REPORT_INTERVAL {
             told = Instant::now();
-            // Progress is for whoever watches.
+            // A failure to print progress is ignored.
             let _ = writeln!(io::stderr(), "{} MB read", bytes >> 20);
         }
     };

@@ -154,7 +154,7 @@ fn first_sentence(row: Row) -> &'static str {
     first.trim_end_matches('.')
 }
 
-/// The first sentence about a directive, and its default.
+/// The help text of a flag: the first sentence of its directive's description, and its default.
 fn help(row: Row) -> String {
     let first = first_sentence(row);
     match row.default_toml() {

@@ -55,7 +55,7 @@ pub(crate) struct Compare {
 struct Suspect {
     key: Bytes,
     mismatch: Mismatch,
-    /// Since when in this way.
+    /// Since when the key has differed in the same way.
     since: Instant,
 }
 
@@ -107,7 +107,7 @@ impl Compare {
 }
 
 impl Comparison {
-    /// Those that have keys on either server.
+    /// The databases that have keys on either server.
     fn databases(&mut self) -> io::Result<BTreeSet<u32>> {
         let (mut databases, mut run_ids) = (BTreeSet::new(), BTreeSet::new());
         for server in &mut self.servers {
@@ -298,7 +298,7 @@ fn quoted(name: &[u8]) -> String {
     )
 }
 
-/// The exit code tells the result to a reader who has left early.
+/// Prints the text and ignores a closed pipe, since the exit code still gives the result.
 fn print(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }

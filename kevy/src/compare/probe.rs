@@ -23,13 +23,13 @@ const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     Type,
-    /// Whether a key of the second server is on the first, whose scan has then dealt with it.
+    /// Checks whether a key of the second server exists on the first, whose scan has then already compared it.
     Origin,
     /// The bytes and the elements of a value. They are not compared, but decide how much is asked for at a time.
     Size(Shape),
     Count(Shape),
     Deadline,
-    /// In place of the deadline, before Redis 7.0.
+    /// The TTL, which replaces the absolute deadline before Redis 7.0.
     TimeToLive,
     Cardinality,
     Dump,

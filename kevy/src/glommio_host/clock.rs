@@ -14,7 +14,7 @@ static ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
 /// lease expired.
 fn since_boot() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
-    // Neither is negative, nor does the kernel say more than a second of nanoseconds.
+    // The casts are lossless: neither field is negative, and the nanoseconds are below one second.
     Duration::new(time.tv_sec.unsigned_abs(), time.tv_nsec as u32)
 }
 

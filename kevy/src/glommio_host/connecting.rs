@@ -25,7 +25,8 @@ use std::time::{Duration, Instant};
 /// Threads that look up names for one shard, those included that nobody waits for any more.
 const MAX_LOOKUPS: usize = MAX_CONNECTS;
 
-/// How long an address may be silent at first while others wait. Short, because a member gives a link up after 2 s.
+/// The timeout of the first attempt at an address while the host has further addresses to try. It is short, because a
+/// member abandons a link after 2 s.
 const FIRST_PATIENCE: Duration = Duration::from_millis(300);
 
 /// A connection that is being made.
@@ -35,7 +36,7 @@ struct Attempt {
     /// The slot that the connection gets if it succeeds.
     slot: Slot,
     until: Instant,
-    /// When the address that is tried makes way for the next; `until` at the latest.
+    /// When the current address is abandoned for the next. It is never later than `until`.
     due: Instant,
     /// How long that address was given.
     patience: Duration,
@@ -111,7 +112,7 @@ pub(crate) struct Connecting {
 }
 
 impl Connecting {
-    /// Nothing under way. Lookups ring `bell` when they end.
+    /// Creates the state with no attempts. Name lookups ring `bell` when they end.
     pub(crate) fn new(bell: Bell, keepalive_seconds: u32) -> Self {
         Self {
             attempts: Vec::new(),
@@ -291,7 +292,7 @@ impl Connecting {
             let addresses = names::look_up(&host, port);
             let addresses = addresses.map_err(|error| io::Error::other(format!("{host}: {error}")));
             drop(counted);
-            // Nobody listens if the shard is gone, and then nobody wants to know.
+            // The send fails only if the shard has exited, and then the result is not needed.
             let _ = found.send((slot, number, addresses));
             bell.ring();
         };

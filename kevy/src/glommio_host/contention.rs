@@ -1,4 +1,4 @@
-//! Whether somebody else wants the core this shard runs on: then polling would take it from them, or wait behind them.
+//! Detects whether another thread wants this shard's core. Polling would then take time from that thread, or wait behind it.
 //!
 //! The kernel counts, per thread, the time it was ready to run but did not (`/proc/thread-self/schedstat`). A shard with
 //! a core for itself is never kept waiting for long. Giving up the core to find out (`sched_yield`) was tried: the thread
@@ -16,7 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
 const LASTING_INTERVAL: Duration = Duration::from_millis(20);
 /// A sample older than this is out of date.
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
-/// Kept waiting for more than one in this many nanoseconds, the core is contended.
+/// The core counts as contended if the thread waits for it for more than 1/N of the time, for this N.
 const CONTENDED_ONE_IN: u64 = 10;
 /// How long the core then counts as contended, at first and at most.
 const HOLD: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(512));
@@ -47,7 +47,7 @@ impl Contention {
 
     /// Whether the core is contended at `now`.
     pub(crate) fn is_contended(&mut self, now: u64) -> bool {
-        // Contention that is believed for long needs no quick confirmation.
+        // Once contention is known to last, it is sampled less often.
         let interval = if self.hold >= LASTING_HOLD && self.was_contended(now) {
             LASTING_INTERVAL
         } else {
@@ -89,7 +89,7 @@ impl Contention {
     }
 }
 
-/// The second number: nanoseconds on a run queue without running.
+/// Reads the second field of `schedstat`: the nanoseconds spent runnable but not running.
 fn read_waited(counts: &File) -> Option<u64> {
     let mut buffer = [0; 96];
     let count = counts.read_at(&mut buffer, 0).ok()?;

@@ -51,7 +51,7 @@ struct OpenFile {
     is_new: bool,
 }
 
-/// Operations that have ended, and who waits for one to end.
+/// The completed operations, and the task that waits for the next completion.
 #[derive(Debug, Default)]
 struct Done {
     events: VecDeque<Event>,
@@ -67,7 +67,7 @@ impl GlommioDisk {
     ) -> Self {
         Self {
             shared: Rc::new(Shared {
-                // glommio opens relative to no directory at all: EBADF for a relative path.
+                // glommio fails with `EBADF` on a relative path, so the directory is made absolute.
                 directory: std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned()),
                 outstanding,
                 open: RefCell::default(),
@@ -141,7 +141,7 @@ impl GlommioDisk {
         }
     }
 
-    /// Ready once there is an end to collect.
+    /// Resolves once a completed operation can be collected.
     pub(crate) async fn ended(&self) {
         self.more_ends_than(0).await;
     }
@@ -206,8 +206,8 @@ impl Shared {
             files.retain(|other, open| open.is_new || !other.ends_with(kind));
         }
         if files.len() >= OPEN_FILES {
-            // Segments and snapshots are numbered, so that the oldest come first; whoever uses one keeps it alive.
-            // A new file stays until its first sync, which must also make its name durable.
+            // Close the oldest file, which sorts first. Running operations keep their own handles. A new file stays
+            // until its first sync, which must also make its name durable.
             files.extract_if(.., |_, open| !open.is_new).next();
         }
         files.insert(Arc::clone(name), open.clone());
@@ -256,8 +256,8 @@ impl Shared {
         file.sync_all()
     }
 
-    /// Closes a file that is about to lose its name. Whoever lets go of a file without a name frees its pages, for tens of milliseconds
-    /// if it is large: this thread must not be the last, so that the ring's own workers do it.
+    /// Closes a file before it is removed or replaced. The last close of an unlinked file frees its pages, which can
+    /// take tens of milliseconds, so that is left to the workers of `io_uring`.
     async fn close(&self, name: &str) -> io::Result<()> {
         self.segment.close(name);
         let open = self.open.borrow_mut().remove(name);

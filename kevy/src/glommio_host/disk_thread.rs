@@ -78,7 +78,7 @@ impl DiskThread {
             let task = operation.task;
             return (self.ends.0.send(Event::Disk { task, result })).expect("this has both ends");
         }
-        // The name may stand for another file afterwards.
+        // After this operation the name may refer to another file, so cached handles are dropped.
         if let DiskAction::Rename { to } = &operation.action {
             self.segment.close(to);
         }

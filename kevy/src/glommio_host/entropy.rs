@@ -12,7 +12,7 @@ impl Entropy for HostEntropy {
         let mut bytes = [0; 8];
         match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
             Ok(8) => u64::from_ne_bytes(bytes),
-            // A sandbox without the call: std's hasher keys are as random as the platform allows.
+            // If a sandbox denies `getrandom`, std's hasher keys are the best randomness available.
             Ok(_) | Err(_) => RandomState::new().hash_one(0),
         }
     }

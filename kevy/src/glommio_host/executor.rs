@@ -88,7 +88,7 @@ pub(crate) async fn sleep_until_readable(readiness: OwnedFd, timeout: Duration) 
 async fn await_readable(readiness: OwnedFd) {
     let socket = Socket::from(std::net::TcpStream::from(readiness));
     let mut stream = TcpStream::from(socket);
-    // Always an error (not a socket), and always after the poll.
+    // The read always fails, since this is not a socket, but only after the descriptor has become readable.
     let _ = stream.read(&mut [0]).await;
 }
 
@@ -127,19 +127,19 @@ mod tests {
             });
             await_readable(readiness()).await;
             rings.join().unwrap();
-            // Still readable: does not sleep at all.
+            // The poller is still readable, so this returns at once.
             sleep_until_readable(readiness(), PATIENT).await;
         });
     }
 
     #[test]
-    fn giving_way_runs_the_reactor() {
+    fn yielding_lets_the_reactor_fire_expired_timers() {
         let executor = LocalExecutorBuilder::new(Placement::Unbound).make();
         executor.unwrap().run(async {
             let delay = Duration::from_millis(1);
             let mut task = glommio::spawn_local(Timer::new(delay));
             yield_now().await;
-            // A turn, during which the task's timer expires. Only the reactor can notice.
+            // Simulate a turn during which the task's timer expires. Only the reactor can notice that.
             std::thread::sleep(delay);
             give_way().await;
             assert!(poll_once(&mut task).await.is_some());
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn guards_are_counted() {
+    fn work_is_outstanding_until_its_last_guard_is_dropped() {
         let outstanding = Outstanding::default();
         let first = outstanding.begin();
         let second = outstanding.begin();

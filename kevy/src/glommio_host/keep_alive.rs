@@ -6,10 +6,10 @@ use rustix::fd::OwnedFd;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 
-/// `unread`: what was read of the socket and is not known to `link` yet.
+/// Starts the thread of a keep-alive connection. `unread` holds bytes already read from the socket that `link` has not seen.
 pub(super) fn spawn(socket: OwnedFd, link: KeepAlive, unread: Vec<u8>) {
     let thread = std::thread::Builder::new().name("keep-alive".into());
-    // Whatever ends a connection, shard 0 makes another.
+    // A failure is not fatal, since shard 0 replaces any keep-alive connection that ends.
     if let Err(error) = thread.spawn(move || serve(socket.into(), link, unread)) {
         tracing::warn!("Cannot start a thread for keep-alives: {error}");
     }

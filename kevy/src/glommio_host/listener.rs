@@ -1,4 +1,4 @@
-//! A listening socket and what is known of everyone who comes through it.
+//! A listening socket, and the addresses of the connections that it accepts.
 
 use kevy_node::host::Door;
 use rustix::fd::{AsFd, OwnedFd};
@@ -147,6 +147,6 @@ pub(crate) fn set_tcp_options(socket: &Socket, keepalive_seconds: u32) -> std::i
 
 fn tcp_address(address: Option<SocketAddrAny>) -> Option<SocketAddr> {
     let address = SocketAddr::try_from(address?).ok()?;
-    // A client of an IPv6 socket that spoke IPv4 is shown as what it is.
+    // An IPv4-mapped IPv6 address is shown as plain IPv4.
     Some(SocketAddr::new(address.ip().to_canonical(), address.port()))
 }

@@ -73,7 +73,7 @@ impl Doorbell {
     pub(crate) fn signal(&self) {
         self.is_signalled.store(true, Ordering::SeqCst);
         self.signal.store(true, Ordering::SeqCst);
-        // Refused only when the counter is full: then the shard wakes anyway.
+        // This fails only if the eventfd's counter is full, and then the shard wakes anyway.
         let _ = self.waker.wake();
     }
 
@@ -120,7 +120,7 @@ pub(crate) struct Bell {
 impl Bell {
     /// Wakes the shard, asleep or not.
     pub(crate) fn ring(&self) {
-        // Refused only when the counter is full: then it is readable and the shard wakes anyway.
+        // This fails only if the eventfd's counter is full, and then the shard wakes anyway.
         let _ = self.doorbells[self.own.index()].waker.wake();
     }
 }

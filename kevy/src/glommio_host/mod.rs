@@ -73,7 +73,7 @@ use std::time::{Duration, Instant};
 use syncer::Syncer;
 use wakeups::Wakeups;
 
-/// Longest sleep. Doorbells make it needless; it bounds what a fault in them could cost.
+/// The longest sleep. Wake-ups should make it unnecessary, but it bounds the delay if one is lost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
 
 /// What a shard's host is made of before it is on its executor. It can go to another thread; the host cannot.
@@ -87,7 +87,7 @@ pub(crate) struct HostParts {
     pub(crate) listeners: Vec<Listener>,
     /// The connections of the process's clients.
     pub(crate) count: ConnectionCount,
-    /// Set if it is a shard that accepts.
+    /// Distributes new connections. Set only on shards that accept.
     pub(crate) balancer: Option<Balancer<Incoming>>,
     /// Carries the links of replicas between all shards.
     pub(crate) links: Balancer<Arrival>,
@@ -133,9 +133,9 @@ pub(crate) struct GlommioHost {
     pinning: Pinning,
     cores: usize,
     gauge: Gauge,
-    /// What the shard was last told.
+    /// The number of active shards and the pinning, as last reported to the shard.
     spread: Option<Spread>,
-    /// None with fewer cores than shards: they would wait for each other.
+    /// Wake-up moderation. It is off with fewer cores than shards, where pausing shards would delay each other.
     moderation: Option<Moderation>,
     has_reported_stop: bool,
     shares_cores: bool,
@@ -202,7 +202,7 @@ impl GlommioHost {
 
 impl Transport for GlommioHost {
     fn poll_events(&mut self, events: &mut Vec<Event>) {
-        // A broken poller shows when it is waited for.
+        // The error is ignored, since the next wait reports a broken poller.
         let _ = self.collect(Duration::ZERO, events);
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 pub(crate) const PAUSE: Duration = Duration::from_micros(100);
 /// A pause pays if it gathers events of this many connections.
 const WORTHWHILE_EVENTS: usize = 6;
-/// How many pauses that did not pay are forgiven after a run of those that did.
+/// How many unproductive pauses are tolerated after a series of productive ones.
 const MOST_CREDIT: u32 = 8;
-/// For how many waits there is no pause after that, at first and at most.
+/// The first and the largest number of waits without a pause, once pauses have proved unproductive.
 const WAITS_OFF: (u32, u32) = (32, 1024);
 
 /// Decides whether to pause, by how many events recent pauses have gathered.
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn many_clients_are_gathered_and_few_are_hardly_ever_delayed() {
+    fn the_loop_pauses_to_batch_many_clients_and_rarely_for_few() {
         let mut moderation = Moderation::new();
         assert!(pauses(&mut moderation, 10) > 99_900);
         assert!(pauses(&mut moderation, 2) < 120);

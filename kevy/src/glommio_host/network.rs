@@ -51,7 +51,7 @@ struct Connection {
     is_blocked: bool,
     /// The poller saw the end of the stream: a short read is not the last one.
     has_ended: bool,
-    /// Its last read was short enough to be made ahead.
+    /// The connection's last read was short, so its next request may be read ahead.
     is_brief: bool,
     ahead: Option<Ahead>,
     /// Counts the connection towards `maxclients`. `None` if it is not a client's.
@@ -83,8 +83,8 @@ impl Connection {
         }
     }
 
-    /// TCP sockets report writability only after a send that was cut short, so asking for it always is free. Unix sockets
-    /// report it whenever the peer reads, so it is asked for when it is news.
+    /// The readiness to register for. TCP sockets report writability only after a partial send, so it is always
+    /// requested. Unix sockets report it whenever the peer reads, so it is requested only when needed.
     fn interest(&self) -> Interest {
         if self.is_blocked || !self.is_unix {
             Interest::READABLE | Interest::WRITABLE
@@ -413,7 +413,7 @@ impl Network {
         }
     }
 
-    /// A session that has moved here may use its connection before the next look at the poller has taken that in.
+    /// Takes in a connection that has moved here if its session uses it before the next poll.
     #[inline]
     fn expect(&mut self, slot: Slot) {
         if connection_at(&self.connections, slot).is_none() {

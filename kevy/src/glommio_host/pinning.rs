@@ -19,9 +19,9 @@ const INTERVAL: Duration = Duration::from_millis(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Demand {
     None,
-    /// Another thread does, and some core has no loaded shard.
+    /// Another thread wants this core, and some core has no loaded shard.
     OwnCore,
-    /// Another thread does, but every core has a loaded shard. Shards that floated would end up sharing a core.
+    /// Another thread wants this core, but every core has a loaded shard. Unpinned shards would end up sharing one.
     AllCores,
 }
 

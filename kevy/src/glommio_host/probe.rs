@@ -67,7 +67,7 @@ pub(crate) fn check_uring() -> Result<(), Unfit> {
     ring.submitter()
         .register_probe(&mut probe)
         .map_err(|_| Unfit::OldUring)?;
-    // Those of glommio's operations that came last, in Linux 5.6.
+    // Probe for the newest operations that glommio needs, which came with Linux 5.6.
     let is_recent = [opcode::OpenAt::CODE, opcode::Read::CODE, opcode::Recv::CODE]
         .iter()
         .all(|&code| probe.is_supported(code));
@@ -141,13 +141,13 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_fit_are_all_allowed() {
+    fn maxclients_is_kept_if_the_file_limit_allows_it() {
         assert_eq!(fit_clients(100, 2, false).unwrap(), 100);
         assert_eq!(fit_clients(100, 2, true).unwrap(), 100);
     }
 
     #[test]
-    fn faults_say_what_to_do() {
+    fn errors_include_advice() {
         assert!(Unfit::Memlock(65536).to_string().contains("ulimit -l"));
         let error = io::Error::from_raw_os_error(1);
         assert!(

@@ -26,7 +26,7 @@ pub(super) struct ReadAhead(Vec<Buffer>);
 pub(super) struct Ahead {
     buffer: Buffer,
     unread: Range<usize>,
-    /// The socket may have more, of which no further edge will tell.
+    /// The socket may hold more bytes, for which no further readiness event will come.
     has_more: bool,
 }
 
@@ -89,7 +89,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn a_short_read_leaves_nothing_that_the_poller_has_reported() {
+    fn a_short_read_means_that_all_reported_input_was_consumed() {
         for (first, second) in [(3, 0), (3, 700), (AHEAD_BYTES, 0), (AHEAD_BYTES + 9, 0)] {
             for room in [2, AHEAD_BYTES, 4096] {
                 let (mut client, socket) = UnixStream::pair().unwrap();

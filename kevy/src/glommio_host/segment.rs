@@ -40,7 +40,7 @@ impl OpenSegment {
                 .open(directory.join(&*operation.file));
             *open = Some((Arc::clone(&operation.file), file.ok()?.into()));
         }
-        // The lock is not held meanwhile, since another shard may be about to start a sync.
+        // The file is cloned so that the write runs without the lock, which another shard may need to start a sync.
         let file = Arc::clone(&open.as_ref()?.1);
         drop(open);
         Some(file.write_all_at(bytes, *offset))

@@ -21,7 +21,7 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, 
 /// Sends the end of the stream, and throws away what the peer has sent: a socket closed over unread bytes sends a reset,
 /// which can overtake our last reply.
 pub(super) fn end_stream(socket: &OwnedFd) {
-    // Fails if the peer is gone, and then there is nobody to tell.
+    // This fails only if the peer is gone, which needs no handling.
     let _ = shutdown(socket, Shutdown::Write);
     let mut discarded = 0;
     let mut buffer = [0; 4096];

@@ -1,4 +1,4 @@
-//! How long it pays to poll before going to sleep, learned from what polling brought.
+//! Adapts how long a shard polls before it sleeps, by how often polling has found work.
 //!
 //! Sleeping and being woken costs tens of microseconds, more than most requests. If the next event comes sooner than
 //! that, polling for it is quicker and even cheaper; if not, polling burns a core for nothing, or takes it from somebody
@@ -63,7 +63,7 @@ impl Spin {
         self.next_waits_off = WAITS_OFF.0;
     }
 
-    /// The shard slept, after `spun` of polling that found nothing, until `waited` after the wait began.
+    /// Records a wait that polled for `spun` without success, then slept, and took `waited` in total.
     pub(crate) fn slept(&mut self, spun: Duration, waited: Duration) {
         if waited.saturating_sub(spun) > SHORT_SLEEP {
             self.budget /= 2;
@@ -113,18 +113,18 @@ mod tests {
     }
 
     #[test]
-    fn polling_that_pays_goes_on() {
+    fn polling_continues_while_it_finds_work() {
         let mut spin = taught();
         (0..1000).for_each(|_| spin.found());
         assert_eq!(spin.begin(), LONGEST_SPIN);
     }
 
     #[test]
-    fn polling_that_never_pays_becomes_rare() {
+    fn polling_backs_off_while_it_finds_no_work() {
         let mut spin = taught();
         let mut polled = 0;
         for _ in 0..10_000 {
-            // Always just too late for polling: each sleep is short.
+            // Work always arrives just after polling stops, so each sleep is short.
             let polled_for = spin.begin();
             polled += u32::from(!polled_for.is_zero());
             spin.slept(polled_for, polled_for + SOON);

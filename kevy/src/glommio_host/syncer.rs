@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// For how long after the start of a sync the shard may wait for nothing else.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
 
-/// For a thread that a shard has started: its core may be busy, so this one uses all of the process. Failing that it stays.
+/// Lets a thread that a shard has started run on all of the process's cores, since the shard's may be busy. A failure is ignored.
 pub(super) fn leave_core_of_shard() {
     let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
 }
@@ -58,7 +58,7 @@ pub(crate) struct Syncer {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic ends the process.
+    // Poisoning is ignored, because a panic ends the process.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

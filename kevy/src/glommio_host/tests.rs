@@ -265,7 +265,7 @@ fn a_reply_larger_than_every_buffer_arrives_whole() {
 }
 
 #[test]
-fn the_last_reply_arrives_before_the_end_whatever_was_left_unread() {
+fn the_last_reply_arrives_before_the_close_despite_unread_input() {
     let (listener, address) = tcp_listener();
     with_echo(listener, || {
         for _ in 0..50 {
@@ -287,7 +287,7 @@ fn requests_before_a_half_close_are_answered() {
     with_echo(listener, || {
         for count in 0..200 {
             let mut stream = TcpStream::connect(address).unwrap();
-            // Bytes and end often arrive together, so that one edge tells of both.
+            // The data and the end of the stream often arrive together, with one readiness event for both.
             let request = "line\n".repeat(count);
             stream.write_all(request.as_bytes()).unwrap();
             stream.shutdown(Shutdown::Write).unwrap();

@@ -84,8 +84,8 @@ impl GlommioHost {
         Ok(())
     }
 
-    /// The time, if the shard would neither poll nor pause and probably has to sleep. A look at the poller before that would be one
-    /// more system call for every wake-up, on a core that others need.
+    /// The current time if the shard should sleep right away, without polling or pausing. Checking the poller first
+    /// would add a system call to every wake-up on a contended core.
     #[inline]
     fn sleeps_at_once(&mut self, patience: Patience) -> Option<kevy_proto::time::Instant> {
         if !self.has_slept || patience.none || !self.contention.was_contended(self.turn_began.nanos)

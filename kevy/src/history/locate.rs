@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 pub(super) struct Located {
     source: Source,
     cut: Cut,
-    /// The operator has named a position in it. It goes before sources that are further, which may have the mistake.
+    /// The operator has named a position in this source. It takes precedence over more advanced sources, which may
+    /// contain the mistake.
     is_named: bool,
 }
 
@@ -33,7 +34,7 @@ fn scan(source: &mut Source, moment: Moment) -> Timeline {
 fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
     let (mut located, mut ranges) = (Vec::new(), Vec::new());
     for mut source in sources {
-        // A backup can have weeks of tracks.
+        // Check the cheap bounds before scanning, since a backup can hold weeks of tracks.
         let (first, last) = source.bounds();
         if !source.prefix.is_empty()
             && (1..=last).contains(&first)
@@ -51,7 +52,7 @@ fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> 
                 .collect();
             return Err(format!("the clock was set back, and showed {} more than once: before the positions {}. Choose one with `kevy log`, and give --before", show(time), positions.join(" and ")).into());
         }
-        // What follows the last frame of a data directory is not known for a time that is still to come.
+        // A live data directory cannot cover a time in the future.
         timeline.cuts.retain(|_| last != u64::MAX || time <= now());
         ranges.append(&mut timeline.ranges);
         located.extend(timeline.cuts.pop().map(|cut| Located {

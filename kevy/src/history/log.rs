@@ -148,7 +148,7 @@ impl Log {
     }
 }
 
-/// A string, unless the word is not UTF-8.
+/// Encodes a command argument for JSON: as a string, unless it is not UTF-8.
 fn json_word(word: &[u8]) -> Value {
     let hex = || {
         word.iter()

@@ -73,7 +73,7 @@ impl Restore {
         self.dir.is_none() && self.output() == Path::new(STANDARD_STREAM)
     }
 
-    /// A copy that was set aside has taken the history before it along.
+    /// Points out the copies that were set aside, which hold the history from before then.
     fn name_copies(&self) {
         for entry in self.from.read_dir().into_iter().flatten().flatten() {
             if entry

@@ -94,7 +94,7 @@ impl Source {
         })
     }
 
-    /// When its first state was, and up to when it is known to be complete, if that is known.
+    /// The earliest time that the source covers, and the time up to which it is known to be complete.
     pub(super) fn bounds(&mut self) -> (u64, u64) {
         at_once(self.listing.bounds(&mut self.files))
     }
@@ -108,7 +108,7 @@ impl Source {
 
 impl Files {
     pub(super) fn describe(&self, fault: &DirectoryFault) -> String {
-        // The usual remedy is for a server that cannot start.
+        // The fault is reworded, because its usual advice is meant for a server that cannot start.
         let what = if let DirectoryFault::Missing(name) = fault {
             format!("{name} is missing")
         } else {
@@ -143,7 +143,7 @@ impl Disk for Files {
     }
 }
 
-/// Joins those that overlap.
+/// Formats time ranges, merging those that overlap.
 pub(super) fn show_ranges(mut ranges: Vec<(u64, u64)>) -> String {
     ranges.sort_unstable();
     ranges.dedup_by(|later, earlier| {

@@ -88,7 +88,7 @@ fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, S
     let Some(saved) = saved_by_kevy(&dump).filter(|_| changed <= last_change(&dump)) else {
         return Ok(names);
     };
-    // A copy has new modification times, in any order.
+    // If the directory was copied, the modification times may be in any order.
     if changed > Some(saved) && !directory.join(LAYOUT_FILE).exists() {
         return Err(format!(
             "it is not clear whether {} or {other} has the newer data: move the older one away",

@@ -1,4 +1,4 @@
-//! What the bytes of Redis's files do to a keyspace.
+//! Loads Redis's files into a keyspace.
 //!
 //! Keys of an RDB file are put in as they are; requests of an append-only file are carried out by the engine's own commands.
 //! All of it happens in one keyspace, so that a request may name keys of any shard.

@@ -70,7 +70,7 @@ impl Skipped {
             }
             // A change of the deadline.
             Kind::Update if command.group == "generic" => {}
-            // Any other request that succeeded has removed or replaced them.
+            // Any other successful request on a skipped key has removed or replaced it.
             _ => {
                 let mut positions = Vec::new();
                 command.keys.positions(args, &mut positions);

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// What is in a new volume, or in a directory that no server has written to.
+/// The files that may exist in a new volume, or in a directory that no server has written to.
 const HARMLESS: [&str; 2] = [LOCK_FILE, "lost+found"];
 
 /// What a directory holds.
@@ -72,7 +72,7 @@ pub(super) fn make<T>(
         .and_then(|()| remove_data(directory))
         .map_err(fault(directory))?;
     let made = write();
-    // The marker stays with whatever cannot be removed, and the first error is the one to tell.
+    // If the cleanup fails, the marker stays with the leftovers, and the original error is reported.
     if made.is_ok() || remove_data(directory).is_ok() {
         remove_marker(directory);
     }

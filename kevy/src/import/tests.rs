@@ -207,7 +207,7 @@ fn an_append_only_file_may_begin_with_an_rdb_file() {
     let tail = requests(&["SELECT 0", "APPEND a w"]);
     let both = [rdb(&[PREAMBLE, KEY]), tail.clone()].concat();
     assert_eq!(one(&both, None).unwrap().0, ["a=vw"]);
-    // Without the preamble's mark it is a file with something behind its end.
+    // Without the AOF preamble flag, the requests count as trailing bytes of an RDB file.
     let (keys, report) = one(&[rdb(&[KEY]), tail.clone()].concat(), None).unwrap();
     assert_eq!(
         (keys, report.trailing_bytes),
@@ -279,7 +279,7 @@ fn a_request_that_cannot_be_replayed_is_named_in_the_error() {
 }
 
 #[test]
-fn a_key_that_is_left_out_is_followed_through_the_requests() {
+fn a_skipped_key_stays_tracked_through_later_requests() {
     let bytes = requests(&[
         "SET replaced 1",
         "ARSET a 0 x",

@@ -21,7 +21,7 @@ static ALLOCATOR: Allocator = Allocator;
 /// Invariant: a block of the usual alignment whose size has a [`Class`] has all bytes of that class.
 struct Allocator;
 
-// Inlined into every caller, these two would add a tenth to the program.
+// `allocate` and `free` are not inlined, since that would enlarge the binary by a tenth.
 #[inline(never)]
 fn allocate(bytes: usize) -> *mut u8 {
     let class = Class::of(bytes);
@@ -80,7 +80,7 @@ unsafe impl GlobalAlloc for Allocator {
                 }
                 None => mi_realloc(block.cast(), size).cast(),
                 class if class == Class::of(layout.size()) => block,
-                // mimalloc would leave it in a block of up to twice the size.
+                // Move the block by hand, since mimalloc's `realloc` would keep a block of up to twice the size.
                 Some(_) => {
                     let moved = allocate(size);
                     if !moved.is_null() {
@@ -147,7 +147,7 @@ fn arena_start() -> Option<NonNull<c_void>> {
     NonNull::new(unsafe { kevy_arena_start((&raw const *block).cast()) })
 }
 
-// In `mimalloc_internals.c`.
+// These functions are defined in `mimalloc_internals.c`.
 unsafe extern "C" {
     fn kevy_page_usage(address: *const c_void) -> c_uint;
     fn kevy_arena_start(address: *const c_void) -> *mut c_void;

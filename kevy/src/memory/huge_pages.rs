@@ -27,7 +27,7 @@ pub(super) extern "C" fn turn_off() {
 /// Allows or forbids huge pages, if that is this program's to decide.
 pub(crate) fn allow_huge_pages(are_allowed: bool) {
     if IS_SWITCHED.load(Relaxed) {
-        // The same call has worked before.
+        // The result is ignored, since the same call succeeded at startup.
         let _ = disable_transparent_huge_pages(!are_allowed);
     }
 }

@@ -107,7 +107,7 @@ fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
 
 impl Reclaimer for BackgroundReclaimer {
     fn free(&self, garbage: Garbage) {
-        // What a full queue refuses is dropped here.
+        // If the queue is full, the garbage is freed on this thread.
         let _ = self.queue.try_send(garbage);
     }
 

@@ -21,7 +21,7 @@ const CLASSES: usize = 36;
 
 thread_local! {
     static CACHE: ThreadCache = const { ThreadCache::new() };
-    /// Apart from the cache, so that using that needs no check for a destructor.
+    /// The destructor is a separate thread-local, so that accessing the cache needs no check for one.
     static AT_EXIT: CloseOnDrop = const { CloseOnDrop };
 }
 
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_a_bounded_amount_and_only_once_it_flushes() {
+    fn the_cache_is_bounded_and_is_enabled_by_the_first_flush() {
         let class = Class::of(4096).unwrap();
         let kept = move || {
             drop(black_box(vec![vec![1_u8; 4096]; 100]));

@@ -71,7 +71,7 @@ impl Families {
         if info.is_set("aof_enabled") {
             self.add_fields(fields::LOG, info, &Vec::new());
         }
-        // `increase` does not see the first errors of a series that begins with them.
+        // Start the error series at zero, because Prometheus's `increase` misses the first value of a new series.
         let none = Info::parse("count:0");
         for code in ["OOM", "MISCONF", "NOREPLICAS"] {
             self.add_fields(fields::ERROR, &none, &vec![("code", code.into())]);

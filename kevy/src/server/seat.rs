@@ -1,4 +1,4 @@
-//! What each shard takes along to its thread, and its life there.
+//! The resources that each shard takes to its thread, and that thread's main function.
 
 use super::Common;
 use crate::glommio_host::adaptation::Gauge;

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_or_left_alone() {
+    fn a_config_file_is_replaced_atomically() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("kevy.toml");
         fs::write(&path, "old").unwrap();

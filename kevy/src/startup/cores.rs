@@ -10,7 +10,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 #[derive(Debug)]
 pub(crate) struct Plan {
     usable: Vec<usize>,
-    /// Less than the usable cores where a container has a quota.
+    /// How many cores the process can use at once. A container's CPU quota makes this less than the usable cores.
     parallelism: usize,
     shards: usize,
     /// `assumed-cores`; 0 if it is not set.
@@ -93,7 +93,7 @@ impl Plan {
     }
 }
 
-/// `None` if another process has the name.
+/// Claims a core by binding its abstract socket name. Returns `None` if another process holds it.
 fn claim(name: &str) -> Option<Claim> {
     match SocketAddr::from_abstract_name(name).and_then(|name| UnixDatagram::bind_addr(&name)) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,

@@ -197,7 +197,7 @@ fn tcp_socket(settings: &Settings, ip: IpAddr) -> io::Result<Socket> {
     if ip.is_ipv6() {
         socket.set_only_v6(true)?;
     }
-    // Only for connections of an earlier server that linger; two listeners are still refused.
+    // `SO_REUSEADDR` only permits lingering connections of an earlier server. A second listener is still refused.
     socket.set_reuse_address(true)?;
     set_tcp_options(&socket, settings.server.tcp_keepalive)?;
     Ok(socket)
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_does_without_its_default_ports_for_replicas() {
+    fn only_a_replica_starts_when_its_default_replication_ports_are_taken() {
         let (mut settings, listeners) =
             bound(2, |of| of.replication.role = ReplicationRole::Primary);
         let all = listeners.into_iter().flatten();
@@ -410,7 +410,7 @@ mod tests {
         let (settings, listeners) = bound(2, |settings| {
             settings.server.accept_shards = Some(1);
             settings.replication.role = ReplicationRole::Primary;
-            // Below the ports that the system gives to others, if that of the clients is among them.
+            // Keep the replication ports below the ephemeral range that the client port may have come from.
             settings.replication.listen_port_base = settings.server.port / 3 + 10_000;
         });
         let doors: Vec<Vec<_>> = listeners

@@ -92,7 +92,8 @@ fn is_signalled(doorbells: &[Doorbell]) -> bool {
 /// Makes every shard shut down without waiting for replicas. Called by each shard that ends.
 pub(crate) fn stop_all(doorbells: &[Doorbell]) {
     static TOLD: Once = Once::new();
-    // Without a signal the shards may be started again, and systemd kills a service that stays after it said this.
+    // Report stopping only after a signal. Otherwise the shards may restart, and systemd kills a service that keeps
+    // running after that report.
     if is_signalled(doorbells) {
         TOLD.call_once(|| notify(State::Stopping));
     }

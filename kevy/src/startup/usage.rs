@@ -36,7 +36,7 @@ fn size(status: &str, name: &str) -> u64 {
     field(line.unwrap_or_default(), 0) * 1024
 }
 
-/// These files tell no size, so without room they would be read a few bytes at a time.
+/// Reads a `/proc` file into a preallocated buffer. These files report no size, and would otherwise be read in tiny steps.
 fn read(path: &str) -> String {
     let mut text = String::with_capacity(4096);
     _ = File::open(path).and_then(|file| file.take(u64::MAX).read_to_string(&mut text));

@@ -7,7 +7,7 @@ use crate::info::Info;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Settings that are each server's own, and second names of others.
+/// The settings that may differ between servers, and the aliases of other settings.
 const NOT_COMPARED: &str = "port bind threads accept-shards unixsocket dir metrics-listen cluster-node-id cluster-port-base cluster-announce-host \
     cluster-announce-port-base cluster-elect-port-base cluster-sentinel-port replication-role replication-listen-port-base \
     replication-upstream replica-priority replicaof masterauth primaryauth masteruser primaryuser lua-time-limit repl-backlog-size min-replicas-max-lag";
@@ -212,7 +212,7 @@ impl Report {
         }
     }
 
-    /// The members of the list `new` that run with another. Until they have it, the rest cannot be ready either.
+    /// The members of the list `new` that still run with another `peers` setting. They hold up the change for all others.
     fn lacking_peers(&self, new: &str) -> Option<String> {
         let settings = self.differences.get(PEERS)?;
         let lacks = |name: &&str| settings.get(*name).is_some_and(|peers| peers != new);
@@ -394,7 +394,7 @@ impl Report {
         self.examine_health(answers, patience);
     }
 
-    /// `patience`: the remedy for a missing primary, if waiting helps.
+    /// Reports the problems of the servers' health. `patience` is the advice for a missing primary, if waiting helps.
     fn examine_health(&mut self, answers: &Answers, patience: Option<&'static str>) {
         let own = infos(of_group(answers, self.group_id.as_deref()));
         let has_primary = own.clone().any(|(_, info)| role(info) == "primary");

@@ -6,7 +6,7 @@ use kevy_proto::resp::{Reply, ReplyDecoder};
 use std::io::{self, BufRead, BufReader};
 use std::time::{Duration, Instant};
 
-/// All members and replicas that a group can have.
+/// The most members and replicas that a group can have.
 const SERVERS: usize = 128;
 /// The longest reply; the `INFO` of 1,024 shards takes 200 KB.
 const REPLY_BYTES: usize = 4 << 20;

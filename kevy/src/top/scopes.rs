@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn each_full_sync_is_a_problem() {
+    fn each_unfinished_full_sync_is_reported_as_a_problem() {
         let expected = ["bill:", "*"]
             .map(|prefix| format!("b has not finished its full sync of scope '{prefix}'"));
         assert_eq!(
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_has_room_for_a_few_keys() {
+    fn followed_keys_at_maxmemory_are_reported_only_above_one_percent() {
         for (followed, count) in [(10, 0), (11, 1)] {
             let info =
                 format!("maxmemory:1000\nused_memory:1000\nscopes_standby_memory:{followed}");

@@ -227,7 +227,7 @@ pub(super) fn table(
     rows.insert(0, (titles.collect(), Style::Heading));
     let columns = heading.split(',').enumerate().map(|(index, name)| {
         let width = rows.iter().map(|(of, _)| of[index].chars().count()).max();
-        // A format's width has 16 bits.
+        // The width is capped, since a format width is limited to 16 bits.
         (index, name.starts_with('<'), width.unwrap_or(0).min(255))
     });
     let mut columns: Vec<_> = columns.collect();

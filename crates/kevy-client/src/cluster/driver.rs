@@ -14,7 +14,8 @@ use crate::{Address, Call, ClusterOptions, FromReply, KevyError, KevyResult, Opt
 
 mod pipeline;
 
-/// Nodes that one refresh asks in vain, and silent ones among them. The next refresh goes on with others.
+/// The most nodes that one topology refresh asks without success, and the most that may time out. The next refresh
+/// continues with others.
 const MAX_ASKED: usize = 16;
 const MAX_SILENT: usize = 3;
 
@@ -64,7 +65,7 @@ impl<C: LinkOwner> Driver<C> {
     pub(crate) async fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut C> {
         let call = Call::read("GET").key(key);
         let target = self.router.depart(&call).target().clone();
-        // What the user met on it was not seen by the router.
+        // The user has used this connection directly, so the router has not seen its failures or redirects.
         let client = self.clients.get_mut(&target);
         if client.is_some_and(|client| client.link().take_doubt()) {
             self.router.suspect(&target);
@@ -150,7 +151,7 @@ impl<C: LinkOwner> Driver<C> {
         journey
     }
 
-    /// Carries a command on from the outcome of its first attempt, until it arrives.
+    /// Retries and redirects a command after its first attempt, until it has a final outcome.
     async fn carry(
         &mut self,
         mut journey: Journey<'_>,
@@ -171,7 +172,7 @@ impl<C: LinkOwner> Driver<C> {
         }
     }
 
-    /// Does what the journey asks for before its next attempt.
+    /// Waits or refreshes the topology, if the command needs that before its next attempt.
     async fn prepare(&mut self, journey: &mut Journey<'_>) {
         if let Some(pause) = journey.take_pause() {
             C::Socket::sleep(pause).await;
@@ -281,7 +282,7 @@ impl<C: LinkOwner> Driver<C> {
     async fn ask(&mut self, node: &Address) -> KevyResult<(Reply, Reply)> {
         let limit = Some(self.router.options().probe_timeout);
         if self.transaction(node).multi {
-            // The questions would be queued.
+            // A connection in `MULTI` cannot be asked, since it would queue the topology requests.
             let options = &self.router.options().connection;
             return ask_topology(&mut open::<C::Socket>(node, options, limit).await?, limit).await;
         }

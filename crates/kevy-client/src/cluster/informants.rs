@@ -6,17 +6,18 @@ use std::collections::BTreeMap;
 
 use super::Address;
 
-/// Addresses that are remembered beside the seed; beyond it those are forgotten that were named longest ago.
+/// How many addresses are remembered besides the seed. Those that were learned least recently are dropped first.
 const MAX_INFORMANTS: usize = 4096;
 
-/// For so many events for each known address, a silent one is asked only when the others fail. A refresh is about four events.
+/// For this many counted events per known address, a node that timed out is asked only if the others fail. A refresh is
+/// about four events.
 const SILENT_EVENTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
 struct Entry {
-    /// The lowest is asked first.
+    /// The node's place in the order of asking. The lowest is asked first.
     turn: u64,
-    /// When it was last named.
+    /// The value of `count` when this address was last passed to `learn`. The address with the lowest is forgotten first.
     named: u64,
 }
 
@@ -63,7 +64,7 @@ impl Informants {
         all.into_iter().map(|(node, _)| node.clone()).collect()
     }
 
-    /// It has had its turn.
+    /// Moves a node that was asked to the end of the order.
     pub(crate) fn note_asked(&mut self, address: &Address, was_silent: bool) {
         self.count += 1;
         let rest = u64::from(was_silent) * SILENT_EVENTS * self.all.len() as u64;
@@ -72,7 +73,7 @@ impl Informants {
         }
     }
 
-    /// It knows of a change, so it is asked first.
+    /// Moves a node to the front of the order, because it knows of a change.
     pub(crate) fn prefer(&mut self, address: &Address) {
         if let Some(entry) = self.all.get_mut(address) {
             entry.turn = 0;
@@ -88,7 +89,7 @@ mod tests {
         Address::new("h", port)
     }
 
-    /// Whom so many refreshes ask first, if `silent` does not answer.
+    /// The node that each of several refreshes asks first, if `silent` does not answer.
     fn asked(informants: &mut Informants, refreshes: usize, silent: u16) -> Vec<u16> {
         let ask = |_| {
             let first = informants.in_order().remove(0);
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn all_take_turns_and_a_silent_one_rests() {
+    fn nodes_are_asked_round_robin_and_a_silent_one_is_skipped_for_a_while() {
         let mut informants = Informants::new(node(9));
         informants.learn(&[2, 1, 2].map(node));
         assert_eq!(asked(&mut informants, 4, 0), [9, 2, 1, 9]);

@@ -1,4 +1,4 @@
-//! How persistent a cluster's client is.
+//! The retry and timeout options of a cluster client.
 
 use std::time::Duration;
 

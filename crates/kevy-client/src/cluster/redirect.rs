@@ -15,15 +15,15 @@ pub(crate) enum Redirect {
     Misdirected { to: Address },
     /// `TRYAGAIN`, `LOADING`: the same again, later.
     Later,
-    /// `QUIESCED`: later, when the right to write has arrived somewhere.
+    /// `QUIESCED`: retry later, once the scope has its new writer.
     Quiesced,
     /// `CLUSTERDOWN`: later, and perhaps elsewhere.
     Down,
-    /// `READONLY`, `NOREPLICAS primary lost quorum`: it writes nothing now, and somebody else may.
+    /// `READONLY` or `NOREPLICAS primary lost quorum`: this node no longer accepts writes, and another may.
     Deposed,
 }
 
-/// Reads an error reply; `None` for what is the caller's to judge. A host that is left out is `from`'s.
+/// Parses a redirect, or returns `None` for a reply that goes to the caller. A missing host defaults to that of `from`.
 pub(crate) fn redirect(reply: &Reply, from: &Address) -> Option<Redirect> {
     let text = refusal(reply)?;
     let mut words = text.split(' ');
@@ -50,7 +50,7 @@ pub(crate) fn redirect(reply: &Reply, from: &Address) -> Option<Redirect> {
     }
 }
 
-/// Whether [`redirect`] reads something in it.
+/// Whether [`redirect`] recognizes the reply.
 pub(crate) fn is_redirect(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(_)) && redirect(reply, &Address::new("", 0)).is_some()
 }
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_read_and_nothing_else() {
+    fn redirect_errors_are_parsed_and_other_replies_are_not() {
         let from = Address::new("h", 1);
         let read = |text: &'static str| redirect(&Reply::Error(text.into()), &from);
         let to = Address::new("10.0.0.2", 6005);

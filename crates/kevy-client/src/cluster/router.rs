@@ -40,7 +40,7 @@ pub(crate) struct Router {
     rng: fastrand::Rng,
 }
 
-/// One command on its way.
+/// The routing and retry state of one command.
 ///
 /// In a pipeline many journeys begin at once, and end one after the other.
 #[derive(Debug)]
@@ -53,11 +53,11 @@ pub(crate) struct Journey<'a> {
     refresh: bool,
     /// Whether the target is to be looked up again.
     reroute: bool,
-    /// The outcome of this attempt is the caller's, whatever it is.
+    /// The outcome of this attempt is returned to the caller, without a retry.
     is_last: bool,
-    /// Another node than the target has answered, so somebody may take over.
+    /// A node other than the target has answered, so a failover is possible.
     has_witness: bool,
-    /// It has ended without an effect, and could succeed at another owner.
+    /// The command failed without an effect, and could succeed on another owner.
     may_move: bool,
     has_moved: bool,
     is_late: bool,
@@ -200,7 +200,7 @@ impl Router {
         let interval = self.options.refresh_interval;
         let is_routine = !self.is_stale() && interval.is_some_and(|interval| age >= interval);
         if let Some(owner) = self.topology.nodes().first().filter(|_| is_routine) {
-            // It has a connection already, and nothing speaks against it.
+            // A routine refresh asks the first owner, which already has a connection.
             self.informants.prefer(owner);
         }
         is_routine || self.is_stale()
@@ -222,7 +222,7 @@ impl Router {
         Ok(())
     }
 
-    /// Begins a command's journey.
+    /// Begins to route a command.
     pub(crate) fn depart<'a>(&self, call: &'a Call) -> Journey<'a> {
         Journey {
             target: self.target(call, 0),
@@ -258,7 +258,7 @@ impl Router {
 
     /// Commands without key go to the first node; if nodes fail, to the next.
     fn target(&self, call: &Call, failures: u32) -> Address {
-        // Reads, too: the others do not have what it writes.
+        // Reads go to the scope's writer too, since other nodes may lack its keys.
         let writer = self.writers.of(call);
         let owner = || self.topology.owner(slot_of(call.slot_bytes()?));
         let target = writer.or_else(owner).cloned();
@@ -271,7 +271,7 @@ impl Router {
         node.unwrap_or(&self.seed).clone()
     }
 
-    /// Takes the outcome of an attempt; gives the end of the journey, or `None` if it goes on.
+    /// Handles the outcome of an attempt. Returns the final result, or `None` if the command is retried.
     pub(crate) fn arrive(
         &mut self,
         journey: &mut Journey<'_>,
@@ -297,7 +297,7 @@ impl Router {
         (!goes_on).then_some(Ok(reply))
     }
 
-    /// Whether the journey goes on. An established primary's lack of replicas is the caller's to judge.
+    /// Whether to retry after `NOREPLICAS`. Only a new primary gets time for its replicas to connect.
     fn waits_for_replicas(&mut self, journey: &mut Journey<'_>, reply: &Reply) -> bool {
         if !self.is_primary_new || journey.call.access() == Access::Read {
             return false;
@@ -307,11 +307,11 @@ impl Router {
         self.is_primary_new
     }
 
-    /// Whether the journey goes on.
+    /// Follows a redirect. Returns whether the command is retried.
     fn follow(&mut self, journey: &mut Journey<'_>, redirect: Redirect) -> bool {
         match redirect {
             Redirect::Moved { slot, to } => {
-                // What a node outside of this cluster says of slots is true of its own only.
+                // A `MOVED` from a node outside this cluster describes that node's own slots, not ours.
                 let news = self.topology.owner(slot) != Some(&to);
                 if news && self.topology.nodes().contains(&journey.target) {
                     self.topology.assign(slot, to.clone());
@@ -374,7 +374,7 @@ impl Router {
         journey.pauses <= self.options.max_pauses
     }
 
-    /// Gives the error if it ends the journey: a write that may have arrived is never sent again.
+    /// Handles a connection failure, and returns the error if it is final. A write that may have arrived is never retried.
     fn failed(&mut self, journey: &mut Journey<'_>, failure: Failure) -> Option<KevyError> {
         let access = journey.call.access();
         let is_silent = matches!(failure.error, KevyError::TimedOut);
@@ -403,17 +403,17 @@ impl Router {
         }
         if self.nodes().contains(node) {
             self.is_stale = true;
-            // A process that dies closes its connections one after the other.
+            // A dying process closes its connections one by one, so its other ports may only seem to be alive.
             if (is_silent || sent) && self.has_replicas {
                 self.doubtful = self.nodes().iter().cloned().collect();
             }
         }
     }
 
-    /// Whether the journey goes on after its failures are used up: while other members answer, they may be electing.
+    /// Whether to keep retrying after `max_failures`. While other members answer, they may be electing a new primary.
     fn waits_for_successor(&mut self, journey: &mut Journey<'_>, is_silent: bool) -> bool {
         if is_silent {
-            // The silence was a wait, too.
+            // The time lost to the timeout counts towards the limit on pauses.
             let connection = &self.options.connection;
             let limit = self.options.probe_timeout.min(connection.connect_timeout);
             let silence = connection.timeout.map_or(limit, |usual| usual.min(limit));
@@ -424,8 +424,8 @@ impl Router {
     }
 }
 
-/// What became of the commands of a pipeline, by position. `None` is to be sent again by itself: it was not sent, or it is
-/// a read and its connection failed after another command's failure was noted.
+/// The outcome of each command of a pipeline. `None` marks one to retry alone: it was not sent, or it is a read whose
+/// connection failed.
 pub(crate) type Outcomes = Vec<Option<Result<Reply, Failure>>>;
 
 /// Notes that a connection failed while the commands at `positions` were on it: the first of them has the error, and each
@@ -448,7 +448,7 @@ pub(crate) fn note_failure(
     }
 }
 
-/// Which journeys of a pipeline go to the same target: positions in order, by target in the order of their first.
+/// Groups the positions of a pipeline's commands by target node, in order of first appearance.
 pub(crate) fn by_target(journeys: &[Journey<'_>]) -> Vec<(Address, Vec<usize>)> {
     let mut groups: Vec<(Address, Vec<usize>)> = Vec::new();
     let mut places: BTreeMap<&Address, usize> = BTreeMap::new();

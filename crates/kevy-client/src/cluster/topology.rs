@@ -116,7 +116,7 @@ impl Topology {
             let (first, last) = (slot(first)?, slot(last)?);
             let owner = node(owner, from)?;
             topology.listed.push(owner.clone());
-            // The slots are served without a replica whose entry makes no sense.
+            // A malformed replica entry is skipped, since the slots can be served without it.
             for replica in parts.filter_map(|replica| node(replica, from).ok()) {
                 topology.listed.push(replica);
                 topology.has_replicas = true;
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_and_a_missing_host_is_the_seed_s() {
+    fn slot_ranges_are_parsed_and_a_missing_host_defaults_to_the_seed() {
         let slots = vec![
             range(0, 99, Reply::Bulk("a".into()), 1),
             range(100, 16382, Reply::Null, 2),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_topology_is_an_error() {
+    fn a_malformed_topology_reply_is_an_error() {
         for reply in [
             Reply::Array(vec![]),
             Reply::OK,

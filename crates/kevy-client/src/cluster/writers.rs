@@ -1,4 +1,4 @@
-//! Who writes which keys, where several servers share that out by prefix: the memory of every client that follows it.
+//! The client's cache of which server writes each key prefix.
 //!
 //! A kevy tells its scopes (`SCOPE LIST`): the prefixes, and where else each is written. What `MISDIRECTED` says later is kept by
 //! scope. From a server that tells no scopes it is kept by a guess: keys that are the same up to their last colon have one writer.
@@ -52,7 +52,7 @@ impl Writers {
         self.by_prefix.get(self.prefix(call.key_bytes()?))
     }
 
-    /// Somebody said who writes the key of a command: it holds for all keys with the same prefix.
+    /// Records the writer of a command's key, for all keys with the same prefix.
     pub(crate) fn remember(&mut self, call: &Call, writer: &Address) {
         let prefix = call.key_bytes().map(|key| self.prefix(key));
         let Some(prefix) = prefix.filter(|prefix| prefix.len() <= MAX_PREFIX_BYTES) else {
@@ -64,14 +64,14 @@ impl Writers {
         self.by_prefix.insert(prefix.to_vec(), writer.clone());
     }
 
-    /// It cannot be reached, or writes nothing now. Whether it was remembered.
+    /// Forgets a writer that is unreachable or refuses writes. Returns whether it was known.
     pub(crate) fn forget(&mut self, writer: &Address) -> bool {
         let before = self.by_prefix.len();
         self.by_prefix.retain(|_, known| known != writer);
         self.by_prefix.len() < before
     }
 
-    /// Whether some prefix is its.
+    /// Whether the address is the writer of any known prefix.
     pub(crate) fn contains(&self, writer: &Address) -> bool {
         self.by_prefix.values().any(|known| known == writer)
     }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn scopes_are_read_and_the_longest_counts() {
+    fn scopes_are_parsed_and_the_longest_prefix_wins() {
         let mut writers = Writers::default();
         let lines = [
             ("app", "owner=b state=elsewhere at=h:1 term=0 writer=b"),
@@ -136,10 +136,10 @@ mod tests {
             ("ap", None),
         ];
         assert_writers(&writers, &expected);
-        // What is said later holds for the scope, however its keys go on.
+        // A later redirect applies to the whole scope, whatever follows the prefix in a key.
         writers.remember(&set("app:billing:2:x"), &node(3));
         assert_writers(&writers, &[("apple", Some(3)), ("app:auth:1", None)]);
-        // An error changes nothing; another list everything.
+        // An error reply changes nothing, and a new list replaces everything.
         writers.learn(Reply::Error("LOADING".into()), &node(7));
         assert_writers(&writers, &[("apple", Some(3))]);
         writers.learn(reply, &node(7));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn without_scopes_keys_are_the_same_up_to_their_last_colon() {
+    fn without_scopes_keys_are_grouped_by_the_prefix_up_to_their_last_colon() {
         let mut writers = Writers::default();
         assert!(writers.is_empty());
         writers.remember(&set("app:billing:1"), &node(1));
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn the_cache_of_writers_is_bounded() {
         let mut writers = Writers::default();
         for n in 0..=MAX_WRITERS {
             writers.remember(&set(format!("{n}:")), &node(1));

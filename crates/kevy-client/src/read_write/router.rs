@@ -22,7 +22,7 @@ use crate::{Access, Call, FromReply, KevyError, KevyResult};
 const MAX_ATTEMPTS: u32 = 7;
 /// The first wait between attempts, about; twice as long after each further one.
 const MIN_WAIT: Duration = Duration::from_millis(5);
-/// The longest.
+/// The longest wait between attempts.
 const MAX_WAIT: Duration = Duration::from_millis(80);
 
 /// What the client knows.
@@ -33,14 +33,14 @@ pub(crate) struct Router {
     /// The replica that was asked last.
     turn: usize,
     writers: Writers,
-    /// Who let a command wait in vain: somebody else may write by now.
+    /// The writer that last timed out, and may have been replaced since.
     silent: Option<Address>,
     /// Commands that change nothing, in lower case, as the primary's `COMMAND` says.
     reads: HashSet<Vec<u8>>,
     rng: fastrand::Rng,
 }
 
-/// One command on its way.
+/// The routing and retry state of one command.
 #[derive(Debug)]
 pub(crate) struct Journey<'a> {
     call: &'a Call,
@@ -48,19 +48,19 @@ pub(crate) struct Journey<'a> {
     stage: Stage,
     pause: Option<Duration>,
     attempts: u32,
-    /// The outcome of this attempt is the caller's, whatever it is.
+    /// The outcome of this attempt is returned to the caller, without a retry.
     is_last: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// At a replica. So many others are asked if it has no answer, and then the primary.
+    /// The command goes to a replica. If that fails, up to `left` others are tried, and then the primary.
     Reading { left: usize },
-    /// At the one who writes the key, as far as is known.
+    /// The command goes to the known writer of its key.
     Writing,
-    /// At the replica of this index, to ask whether it is the primary now.
+    /// The replica at this index is asked whether it has become the primary.
     Searching { replica: usize },
-    /// At the primary, to ask who else writes.
+    /// The primary is asked for the writers of scopes.
     Learning,
 }
 
@@ -172,7 +172,7 @@ impl Router {
         self.writers.of(call).unwrap_or(&self.primary)
     }
 
-    /// Takes the outcome of an attempt; gives the end of the journey, or `None` if it goes on.
+    /// Handles the outcome of an attempt. Returns the final result, or `None` if the command is retried.
     pub(crate) fn arrive(
         &mut self,
         journey: &mut Journey<'_>,
@@ -181,7 +181,7 @@ impl Router {
         match (journey.stage, outcome) {
             (Stage::Writing, outcome) => return self.answered(journey, outcome),
             (Stage::Reading { .. }, Ok(reply)) if !is_unfit(&reply) => return Some(Ok(reply)),
-            // Another one may do better: it is only a read.
+            // A read is safe to retry on another server.
             (Stage::Reading { left }, _) => self.read(journey, left),
             (Stage::Searching { replica }, Ok(role)) if leads(&role) => {
                 std::mem::swap(&mut self.primary, &mut self.replicas[replica]);
@@ -208,7 +208,7 @@ impl Router {
         }
     }
 
-    /// Takes what came of the command itself from one who should write.
+    /// Handles the outcome of the command on the server that was assumed to be its writer.
     fn answered(
         &mut self,
         journey: &mut Journey<'_>,
@@ -229,7 +229,7 @@ impl Router {
         Some(outcome.map_err(|failure| failure.error))
     }
 
-    /// Whether the journey goes on.
+    /// Follows a redirect. Returns whether the command is retried.
     fn follow(&mut self, journey: &mut Journey<'_>, redirect: Redirect) -> bool {
         match redirect {
             Redirect::Misdirected { to } => {
@@ -243,11 +243,11 @@ impl Router {
         true
     }
 
-    /// Whether the journey goes on: what may have been carried out is not sent again.
+    /// Handles a connection failure, and returns whether to retry. A write that may have run is not sent again.
     fn failed(&mut self, journey: &mut Journey<'_>, failure: &Failure) -> bool {
         let goes_on = failure.is_passing(journey.call.access());
         if goes_on && failure.sent {
-            // The connection was cut; whoever was there may be there still.
+            // The connection was closed, but the server may still be up, so it is tried again.
             self.pause(journey);
         } else if goes_on {
             self.turn_away(journey);
@@ -261,8 +261,8 @@ impl Router {
         journey.pause = Some(backoff(journey.attempts, MIN_WAIT, MAX_WAIT, &mut self.rng));
     }
 
-    /// The target does not write now, or cannot be reached. The primary may know who does; if it is the primary itself, the
-    /// replicas are asked which of them is it now.
+    /// Looks for another writer, because the target refuses writes or is unreachable. The primary is asked, or the
+    /// replicas if the target was the primary.
     fn turn_away(&mut self, journey: &mut Journey<'_>) {
         self.writers.forget(&journey.target);
         if journey.target == self.primary {

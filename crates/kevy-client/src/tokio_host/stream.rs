@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_silent_address_leaves_time_for_the_next() {
-        // With its backlog full it answers no connect.
+        // A listener with a full backlog leaves new connections unanswered.
         let full = socket2::Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
         full.bind(&any.into()).unwrap();

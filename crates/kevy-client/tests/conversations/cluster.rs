@@ -51,7 +51,7 @@ fn moved_is_followed_and_the_new_topology_asked_for_once() {
         let own = OnceLock::<Address>::new();
         move |request| match request {
             "CLUSTER SLOTS" if *moved.lock().unwrap() => slots(&[(0, 16383, &address)]),
-            // Before the move it is alone; its own address is the seed's, so the host may be left out.
+            // Before the move this node owns all slots. It is the seed, so its host may be left out.
             "CLUSTER SLOTS" => Step::Send(own_slots(&own)),
             port if port.starts_with("PORT ") => {
                 own.set(Address::new("", port[5..].parse().unwrap()))
@@ -135,7 +135,7 @@ fn the_writer_of_a_prefix_is_remembered() {
 }
 
 #[test]
-fn scopes_are_known_from_the_start_and_asked_for_when_a_writer_is_none_any_more() {
+fn scopes_are_fetched_at_connect_and_again_when_a_writer_changes() {
     let fenced = alone(|_, _| line("-NOREPLICAS primary lost quorum; writes fenced"));
     let (next, own) = (named("next"), named("own"));
     own.tell_scopes(&[("app:", Some(&fenced)), ("app:own:", None)]);
@@ -151,7 +151,7 @@ fn scopes_are_known_from_the_start_and_asked_for_when_a_writer_is_none_any_more(
 }
 
 #[test]
-fn a_writer_that_is_silent_is_asked_about_before_the_next_command() {
+fn a_silent_writer_is_looked_up_again_before_the_next_command() {
     let silent = alone(|_, _| Step::Silence);
     let (next, own) = (named("next"), named("own"));
     own.tell_scopes(&[("app:", Some(&silent))]);
@@ -170,7 +170,7 @@ fn a_writer_that_is_silent_is_asked_about_before_the_next_command() {
 }
 
 #[test]
-fn what_is_not_ready_is_asked_again() {
+fn a_command_is_retried_while_the_server_is_not_ready() {
     for reason in [
         "QUIESCED migrating to 127.0.0.1:1",
         "TRYAGAIN Multiple keys request during rehashing of slot",
@@ -191,7 +191,7 @@ fn what_is_not_ready_is_asked_again() {
 }
 
 #[test]
-fn patience_and_redirects_end() {
+fn retries_and_redirects_are_bounded() {
     let server = alone(|_, _| line("-QUIESCED migrating to 127.0.0.1:1"));
     let error = connect(&server).set(b"k", b"v").unwrap_err();
     assert!(error.to_string().starts_with("QUIESCED"), "{error}");
@@ -230,7 +230,7 @@ fn a_server_that_never_comes_back_is_given_up() {
 }
 
 #[test]
-fn a_pipeline_cut_in_the_middle_tells_of_writes_and_asks_reads_again() {
+fn an_interrupted_pipeline_fails_its_writes_and_retries_its_reads() {
     let mut cuts = 1;
     let server = alone(move |request, _| {
         if request == "GET k3" && cuts > 0 {

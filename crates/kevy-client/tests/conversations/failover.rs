@@ -22,7 +22,7 @@ struct World {
     silent: Option<usize>,
     /// The followers are down, so the topology does not name them.
     is_alone: bool,
-    /// It cuts the connection after it has carried out a write.
+    /// The member that closes the connection after it has run a write.
     cutting: Option<usize>,
     /// The writes that were carried out, each after its member's number.
     writes: Vec<String>,
@@ -206,7 +206,7 @@ fn every_refusal_of_an_old_primary_leads_to_the_new_one_though_it_still_names_it
 }
 
 #[test]
-fn one_moved_takes_all_slots_to_the_new_primary() {
+fn one_moved_redirect_reassigns_all_slots_to_the_new_primary() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     cluster.world().views = [2; 3];
@@ -226,7 +226,7 @@ fn reads_leave_a_deposed_primary_that_has_closed_its_connections() {
 }
 
 #[test]
-fn a_silent_primary_costs_one_write_and_gets_no_other() {
+fn only_one_write_is_sent_to_a_silent_primary() {
     let cluster = Cluster::start();
     let mut client = cluster.connect_impatient();
     cluster.world().silent = Some(0);
@@ -261,7 +261,7 @@ fn a_silent_follower_is_passed_over_even_by_a_client_without_timeout() {
 }
 
 #[test]
-fn a_lack_of_replicas_is_waited_out_at_a_new_primary_only() {
+fn noreplicas_is_retried_only_on_a_new_primary() {
     let lack = "NOREPLICAS Not enough good replicas to write.";
     let cluster = Cluster::start();
     let mut client = cluster.connect();
@@ -304,7 +304,7 @@ fn a_client_that_starts_during_the_election_waits_for_it() {
 }
 
 #[test]
-fn the_connection_for_transactions_follows_and_a_lost_watch_is_told() {
+fn transactions_follow_a_failover_and_a_lost_watch_is_reported() {
     let cluster = Cluster::start();
     let mut client = cluster.connect();
     client.shard_of(b"foo").unwrap().watch(&[b"foo"]).unwrap();
@@ -321,7 +321,7 @@ fn the_connection_for_transactions_follows_and_a_lost_watch_is_told() {
 
 #[cfg(feature = "tokio")]
 #[test]
-fn the_twin_on_tokio_survives_the_death_of_the_seed() {
+fn the_tokio_client_survives_the_death_of_the_seed() {
     let cluster = Cluster::start();
     crate::tokio_twins::run(async {
         let connecting =

@@ -13,7 +13,7 @@ fn impatient() -> Options {
 }
 
 #[test]
-fn a_late_reply_does_not_become_the_next_one_s() {
+fn a_late_reply_is_not_taken_for_the_reply_to_the_next_command() {
     let server = Fake::start(|request| match request {
         "GET slow" => Step::Silence,
         // The late reply comes first, then the one that was asked for.
@@ -36,7 +36,7 @@ fn a_cut_connection_is_closed_for_good() {
 }
 
 #[test]
-fn bytes_that_are_no_reply_close_it_too() {
+fn a_malformed_reply_closes_the_connection() {
     let server = Fake::start(|_| line("HTTP/1.1 400 Bad Request"));
     let mut client = Client::connect("127.0.0.1", server.port()).unwrap();
     assert!(matches!(client.ping(), Err(KevyError::Protocol(_))));
@@ -44,7 +44,7 @@ fn bytes_that_are_no_reply_close_it_too() {
 }
 
 #[test]
-fn error_replies_become_errors_of_verbs_and_values_of_requests() {
+fn error_replies_are_errors_from_typed_methods_and_values_from_raw_requests() {
     let server = Fake::start(|request| match request {
         "INCR k" => line("-WRONGTYPE Operation against a key holding the wrong kind of value"),
         "SET k v" => line("-READONLY You can't write against a read only replica."),
@@ -114,7 +114,7 @@ fn a_dropped_transaction_is_discarded() {
 }
 
 #[test]
-fn a_command_that_cannot_be_queued_fails_the_transaction_in_its_own_words() {
+fn a_command_that_cannot_be_queued_fails_the_transaction_with_its_own_error() {
     let server = Fake::start(|request| match request {
         "MULTI" => line("+OK"),
         "GET k" => line("+QUEUED"),

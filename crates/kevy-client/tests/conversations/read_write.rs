@@ -106,7 +106,7 @@ fn simple(text: &'static str) -> Reply {
 }
 
 #[test]
-fn writes_go_to_the_primary_and_reads_round_the_replicas() {
+fn writes_go_to_the_primary_and_reads_rotate_over_the_replicas() {
     for connect in KINDS {
         let (primary, one, two) = (node("primary"), node("one"), node("two"));
         let mut client = connect(&primary, &[&one, &two]);
@@ -243,7 +243,7 @@ fn the_writer_of_each_prefix_is_remembered() {
     }
 }
 
-/// Members of a cluster with scopes do not have each other's keys, so that no read may go round them.
+/// Members with scopes lack each other's keys, so reads must not rotate among them.
 #[test]
 fn scopes_are_known_from_the_start() {
     for connect in KINDS {
@@ -264,7 +264,7 @@ fn scopes_are_known_from_the_start() {
 }
 
 #[test]
-fn a_scope_on_its_way_is_waited_for_and_followed() {
+fn a_migrating_scope_is_awaited_and_followed_to_its_new_writer() {
     for connect in KINDS {
         let c = node("c");
         let (address, mut refusals) = (c.address(), 2);
@@ -330,7 +330,7 @@ fn a_writer_without_a_majority_is_replaced_by_its_fallback() {
 }
 
 #[test]
-fn patience_ends() {
+fn retries_are_bounded() {
     for connect in KINDS {
         let busy = scripted(|_| line(format!("-QUIESCED migrating to {DOWN}")));
         let told = connect(&busy, &[]).request("SET k v").unwrap();

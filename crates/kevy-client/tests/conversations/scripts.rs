@@ -50,7 +50,7 @@ fn runs(node: &Fake) -> usize {
 const NOT_REFUSED: &str = "-ERR value is not an integer or out of range";
 
 #[test]
-fn a_script_s_own_error_is_the_caller_s_whatever_it_begins_with() {
+fn an_error_raised_by_a_script_reaches_the_caller_even_if_it_looks_like_a_redirect() {
     for error in [
         "-TRYAGAIN the lock is taken",
         "-LOADING Redis is loading the dataset in memory",
@@ -73,7 +73,7 @@ fn a_script_s_own_error_is_the_caller_s_whatever_it_begins_with() {
 }
 
 #[test]
-fn a_refusal_in_other_words_does_not_confirm_a_script_s_error() {
+fn a_script_is_not_retried_if_the_probe_gets_a_different_error() {
     for request in KINDS {
         let node = node("-LOADING my cache", "-LOADING Redis is loading");
         let reply = request(&node, &SCRIPTS[0]);
@@ -83,7 +83,7 @@ fn a_refusal_in_other_words_does_not_confirm_a_script_s_error() {
 }
 
 #[test]
-fn a_script_that_the_server_refuses_is_sent_where_it_says() {
+fn a_script_that_the_server_redirects_is_sent_to_the_named_node() {
     for place in ["", " script: 1f, on @user_script:1."] {
         for request in KINDS {
             let writer = node(":7", NOT_REFUSED);
@@ -100,14 +100,14 @@ fn a_script_that_the_server_refuses_is_sent_where_it_says() {
 }
 
 #[test]
-fn a_read_only_script_is_sent_again_without_a_question() {
+fn a_read_only_script_is_retried_without_a_probe() {
     let node = node("-TRYAGAIN later", NOT_REFUSED);
     let reply = KINDS[0](&node, &["EVAL_RO", "mine", "1", "k"]);
     assert_eq!(reply, Reply::Error("TRYAGAIN later".into()));
     assert_eq!(node.seen(), ["EVAL_RO mine 1 k"; 4]);
 }
 
-/// It may have written in another scope before it met the fenced one.
+/// The script may have written to another scope before it reached the fenced one.
 #[test]
 fn a_script_that_meets_a_fenced_scope_is_not_sent_again() {
     let fenced = "-NOREPLICAS primary lost quorum; writes fenced";
@@ -123,7 +123,7 @@ fn a_script_that_meets_a_fenced_scope_is_not_sent_again() {
 }
 
 #[test]
-fn an_exec_is_sent_once_whatever_its_script_says() {
+fn exec_is_never_retried_because_of_a_script_error() {
     for exec in ["*1\r\n-TRYAGAIN later", "-TRYAGAIN later"] {
         let node = alone(move |request, _| match request {
             "COMMAND" => line("*0"),

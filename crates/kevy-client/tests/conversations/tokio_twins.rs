@@ -1,4 +1,4 @@
-//! The twins on tokio decide as the blocking clients do; what is theirs alone is that a future may be dropped.
+//! Tests of the tokio clients. They share the logic of the blocking ones, and differ in that a future may be dropped.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ fn a_cluster_s_redirects_waits_and_failures_are_dealt_with() {
 }
 
 #[test]
-fn a_subscriber_loses_nothing_when_its_waiting_is_dropped() {
+fn a_subscriber_loses_no_message_when_its_future_is_dropped() {
     let server = Fake::start(|request| match request {
         "SUBSCRIBE a" => Step::Send(
             "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n*3\r\n$7\r\nmessage\r\n$1\r\na\r\n"

@@ -117,7 +117,7 @@ fn a_refused_multi_ends_the_watch() {
 }
 
 #[test]
-fn what_the_caller_has_opened_outlasts_the_timeout_of_another_command() {
+fn a_transaction_of_the_caller_survives_the_timeout_of_another_command() {
     for opening in [&["WATCH", "k"][..], &["MULTI"]] {
         let server = server("GET");
         let mut client = connect(&server);

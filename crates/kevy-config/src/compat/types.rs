@@ -22,7 +22,7 @@ pub struct Configuration {
     pub settings: Settings,
     /// The settings that `Settings` has no fields for.
     pub startup: Startup,
-    /// What does not keep the server from starting.
+    /// Problems that do not keep the server from starting.
     pub warnings: Vec<Fault>,
     /// A `redis.conf` has left `threads` to the machine, so the converted file does too.
     pub(super) has_threads_of_machine: bool,
@@ -150,7 +150,7 @@ pub struct Cluster {
     pub elect_port_base: u16,
     /// The table of scopes as it was given; see [`Settings::scopes`].
     pub scopes: Option<String>,
-    /// What becomes of what a fallback has accepted.
+    /// What happens to a scope that a fallback has written, when its writer returns.
     pub handback: HandbackChoice,
     /// The scopes to follow as a reader, as they were given; see [`Settings::duties`].
     pub follow: Option<String>,
@@ -175,7 +175,7 @@ pub struct Persistence {
     pub auto_aof_rewrite_percentage: u32,
     /// Below this size the log is left alone, in bytes.
     pub auto_aof_rewrite_min_size: u64,
-    /// When snapshots are due besides.
+    /// The save points at which additional snapshots are taken.
     pub save: Vec<SavePoint>,
 }
 

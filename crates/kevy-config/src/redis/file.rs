@@ -154,10 +154,12 @@ impl Draft {
         match name {
             INCLUDE => self.include(&value, origin, reading),
             "save" => {
+                // As in Redis, `save` lines add up, and an empty one clears the earlier ones.
                 let earlier = if value.is_empty() { "" } else { &reading.save };
                 let all = format!("{earlier} {value}");
                 let faults = self.faults.len();
                 self.set_by_name(name, all.trim(), origin);
+                // An invalid line is not kept, or each later `save` line would repeat its fault.
                 if self.faults.len() == faults {
                     reading.save = all;
                 }

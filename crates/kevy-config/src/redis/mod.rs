@@ -58,7 +58,7 @@ pub(super) struct Said {
     first_ignored: Option<Origin>,
 }
 
-/// Every name of Redis that is no row's, and is known all the same. `tls-*` is not among them.
+/// The Redis directives that kevy recognizes although they are not in its table. `tls-*` is not included.
 pub fn other_names() -> impl Iterator<Item = &'static str> {
     let constants = CONSTANTS.iter().map(|constant| constant.name);
     constants
@@ -141,7 +141,7 @@ impl Draft {
         }
     }
 
-    /// The value is left out: it may be a password.
+    /// Refuses an unsupported security directive. The message omits its value, which may be a password.
     fn refuse_protection(&mut self, name: &str, missing: &str, origin: Origin) {
         self.fault(
             origin,
@@ -205,7 +205,7 @@ impl Draft {
     pub(super) fn settle_redis_names(&mut self) {
         let said = std::mem::take(&mut self.said);
         self.choose_redis_files(&said);
-        // `--no-aof` and `KEVY_AOF` may have had the last word.
+        // `--no-aof` or `KEVY_AOF` may have overridden `appendonly`.
         if let Some((false, origin)) = said.appendonly
             && self.origin_of(&["appendonly"]) == origin
             && !self.settings.persistence.save.is_empty()

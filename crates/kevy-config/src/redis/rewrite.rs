@@ -122,7 +122,7 @@ fn lines_of(row: Row, wanted: &Settings, text: &str) -> Vec<String> {
         takes_several_words(row.name),
     );
     let kevy_line = KEVY_ONLY.to_owned() + &line_of(row.name, &exact, may_have_spaces);
-    // The Redis that a file was written for knows the directives that are in it.
+    // A directive that is already in the file is one that the file's Redis version understands.
     let is_in_file =
         |name: &str| lines(text).any(|line| !line.trim().starts_with('#') && name_of(line) == name);
     let is_known = |name: &&str| {

@@ -51,7 +51,7 @@ fn a_file_has_the_defaults_of_redis() {
 }
 
 #[test]
-fn the_first_setting_tells_the_kinds_of_file_apart() {
+fn the_file_format_is_detected_from_the_first_setting() {
     for (name, text, is_redis) in [
         ("kevy.conf", "# port 1\n[server]\nport = 1", false),
         ("kevy.conf", "server . port = 1", false),
@@ -116,7 +116,7 @@ fn other_save_points_leave_appendonly_as_it_is() {
 }
 
 #[test]
-fn the_log_is_on_if_that_is_asked_for_or_a_replica_would_save() {
+fn the_log_is_enabled_by_appendonly_yes_or_for_a_primary_with_save_points() {
     for (text, is_logged) in [
         ("appendonly no", false),
         ("save \"\"\nsave 60 1", false),
@@ -139,7 +139,7 @@ fn the_first_start_loads_the_files_that_redis_would() {
 }
 
 #[test]
-fn directives_without_meaning_give_one_warning() {
+fn ignored_directives_give_one_warning() {
     assert_eq!(
         warnings(
             "appendonly yes\ndaemonize no\nio-threads 4\ndaemonize yes\nio-threads 2\nmasterauth secret\npidfile x"
@@ -220,7 +220,7 @@ fn every_bad_line_is_reported_with_its_place() {
 }
 
 #[test]
-fn a_file_full_of_faults_is_given_up() {
+fn parsing_stops_after_too_many_errors() {
     let found = faults(&"nonsense 1\n".repeat(1000));
     assert_eq!(found.len(), 51);
     assert!(found[50].starts_with("redis.conf:51: not read from here on"));
@@ -297,14 +297,14 @@ fn lines_may_end_with_a_carriage_return_alone() {
 }
 
 #[test]
-fn directives_that_say_there_is_no_protection_are_taken() {
+fn directives_that_turn_acl_and_tls_off_are_accepted() {
     let text = "user default on nopass sanitize-payload ~* &* alldbs +@all\nunixsocket s\nunixsocket \"\"\ntls-replication no\ntls-cluster no";
     assert_eq!(read(text).settings.server.unixsocket, None);
     assert_eq!(faults("tls-replication yes").len(), 1);
 }
 
 #[test]
-fn a_file_is_not_rewritten_if_a_flag_includes_others() {
+fn a_file_is_not_rewritten_if_an_include_flag_is_given() {
     let inputs = Inputs {
         flags: vec![(INCLUDE, "more.conf".into())],
         ..named("redis.conf", "save 20 2")

@@ -109,7 +109,7 @@ fn every_kind_is_read_from_the_file() {
 }
 
 #[test]
-fn switches_have_the_usual_words_in_the_environment() {
+fn boolean_environment_variables_accept_the_usual_spellings() {
     for (word, on) in [
         ("1", true),
         ("yes", true),

@@ -112,7 +112,7 @@ impl Domain {
         self.survey(peers, stem, None).err()
     }
 
-    /// The regions that any member tells apart.
+    /// The key regions, split at every prefix that any member knows.
     pub fn regions(&self) -> BTreeSet<&Stem> {
         let others = self
             .heard
@@ -163,7 +163,7 @@ impl Domain {
                 state.progress_at = peers.now;
                 self.report(Event::Skipped(term, peers.id(from)));
             }
-            // Nobody has discarded anything, so another winner may do better.
+            // No member has discarded any data yet, so another winner may succeed where this one could not.
             Step::Fetching(_) | Step::Awaiting(_) | Step::Waiting => {
                 self.report(Event::GaveUp(term));
                 self.resign();
@@ -238,7 +238,7 @@ impl Domain {
         if position > self.local.copies.get(stem).position {
             return true;
         }
-        // Its last heartbeat may be out of date. A successor is known to have everything.
+        // The member's last heartbeat may be out of date. A hand-over's successor is known to have all writes, and need not wait.
         let may_be_ahead = heard.is_none_or(|heard| {
             let is_follower = heard.status.role != RoleName::Recovering && position.is_some();
             is_follower && heard.status.ballot.term < self.term() && peers.is_connected(index)

@@ -133,7 +133,7 @@ impl Domain {
                 .ballot
                 .in_sync
                 .zip(theirs, |own, other| own.max(other).clone());
-            // A set proves that its term was won, perhaps under another table.
+            // An in-sync set proves that its term had a winner, perhaps under another scope table.
             let newest = self
                 .ballot
                 .in_sync
@@ -182,7 +182,7 @@ impl Domain {
             promise,
             round,
         });
-        // The contest is over, so there is nothing left to back off from.
+        // The election is decided, so the candidacy backoff is no longer needed.
         (self.role, self.backoff_until) = (Role::FOLLOWER, self.backoff_until.min(peers.now));
         // The goal stays until it is reached, because under load the writer is ahead at every heartbeat.
         if is_open && self.goal.is_none() {

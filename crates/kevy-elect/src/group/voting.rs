@@ -35,7 +35,7 @@ impl Domain {
         // A restart forgets promises. They have all expired after `down_after`, and are void if the last term was resigned.
         let may_be_bound = peers.heartbeats.is_starting(peers.now)
             && (resigned == 0 || resigned < term.saturating_sub(1));
-        // Where a winner needs a majority of trusted copies, the vote of another member could not help it.
+        // Without in-sync sets a winner needs a majority of trusted copies, so an untrusted member's vote is useless.
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         matches!(self.role, Role::Follower { .. } | Role::Candidate(_))
             && counts
@@ -65,7 +65,7 @@ impl Domain {
         if peers.has_in_sync_sets() || (!is_behind && (is_successor || self.is_term_durable())) {
             self.ballot.vote = Vote::For(id);
             self.report(Event::Voted(self.term(), id));
-            // The candidate gets its time before this member competes with it.
+            // Give the candidate a full election timeout before competing with it.
             self.backoff_until = peers.now + peers.timing().election_timeout;
         } else if is_behind
             && core::mem::replace(&mut self.refused_in, self.ballot.term) != self.term()

@@ -129,7 +129,7 @@ impl Domain {
         let Some(set) = self.writer().and_then(|writer| writer.proposed.as_ref()) else {
             return;
         };
-        // A member that is still in this term reports the set with any later vote.
+        // A member that has stored the in-sync set in this term will report it with any later vote.
         let has_stored = |ballot: &Ballot| {
             ballot.term == self.term()
                 && ballot.in_sync.only().and_then(Option::as_ref) == Some(set)

@@ -39,7 +39,7 @@ impl Group {
         member
     }
 
-    /// Whether one of the machines in `side` would be elected by them.
+    /// Whether the members in `side` form a quorum in the view of any of them.
     fn elects(&self, side: u32) -> bool {
         let side = (0..MACHINES).filter(move |index| side >> index & 1 == 1);
         side.clone().any(|own| {

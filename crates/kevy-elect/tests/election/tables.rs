@@ -188,7 +188,7 @@ fn a_scope_whose_keys_stay_keeps_its_term_through_an_edit() {
 }
 
 #[test]
-fn a_better_copy_that_never_becomes_ready_is_reported_and_awaited_once() {
+fn a_newer_copy_that_never_becomes_ready_is_reported_and_delays_only_one_election() {
     let mut members = Members::formed(ONE, Mutation::None);
     let better = members.domain(0).local().copies.map(|own| Copy {
         position: own.position.map(|position| Position {

@@ -71,7 +71,7 @@ impl Log {
             .append_note(now.monotonic, time_of_frame(now), note);
     }
 
-    /// The same for a record of a scope, which stands for the effects in `held`.
+    /// Appends a scope's record in place of the effects in `held`. The member calls [`Log::write_appended`] afterwards.
     pub(crate) fn append_record(
         &self,
         held: &mut Held<'_>,
@@ -87,7 +87,7 @@ impl Log {
         self.note_pending(held, journal.end());
     }
 
-    /// A fault shows in the flush that follows.
+    /// Writes the appended entries to the file. The next flush reports any failure.
     pub(crate) fn write_appended(&self, writer: Option<&Writer>) {
         self.hand_to_kernel(self.lock());
         if let Some(writer) = writer {

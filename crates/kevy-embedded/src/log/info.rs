@@ -2,7 +2,7 @@
 
 use super::Log;
 
-/// What the files are like.
+/// The state of the log and the snapshots.
 ///
 /// ```
 /// use kevy_embedded::{Config, LogInfo, Store};
@@ -30,7 +30,7 @@ pub struct LogInfo {
 }
 
 impl Log {
-    /// What the files are like.
+    /// The state of the log and the snapshots.
     pub(crate) fn info(&self) -> LogInfo {
         let state = self.lock();
         let (log_bytes, snapshot_bytes) = state.journal.sizes();

@@ -260,7 +260,7 @@ impl Log {
     }
 }
 
-/// What a frame's header says of its time.
+/// The timestamp for a frame's header.
 fn time_of_frame(now: Now) -> u64 {
     now.unix.0.try_into().unwrap_or(0)
 }

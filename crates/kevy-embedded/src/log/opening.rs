@@ -123,7 +123,7 @@ fn unusable(fault: DirectoryFault) -> KevyError {
     })
 }
 
-/// Where the directory of a server left the history of its group.
+/// The point at which this store forked from the history of a server's group.
 #[derive(Debug)]
 pub(super) struct Departure {
     position: Position,
@@ -141,7 +141,7 @@ impl Departure {
     }
 }
 
-/// If the directory is that of a server in a group, this store's writes must not count as those of its primary.
+/// Forks the history if the directory belonged to a group member, so that this store's writes do not pass for the primary's.
 fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Departure> {
     let mut position = loader.replicated()?.clone();
     position.forget_idle_runs();

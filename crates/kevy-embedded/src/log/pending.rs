@@ -66,7 +66,7 @@ fn changed_keys(shard: &Shard) -> Option<HashSet<Vec<u8>>> {
 impl Log {
     /// Notes that the effects of a call are durable once the log is synced up to `end`.
     pub(super) fn note_pending(&self, held: &mut Held<'_>, end: u64) {
-        // A key that a read found expired is gone, durable or not.
+        // A read changes nothing but expired keys, whose removal need not be durable.
         if !self.is_always || held.is_read {
             return;
         }
@@ -87,7 +87,7 @@ impl Log {
         self.gate_for(held, |entry| entry.affects(access))
     }
 
-    /// A write or a transaction that has changed nothing may still tell of any key of its shards.
+    /// What a write or transaction without effects waits for. Its reply may still reveal any key of its shards.
     pub(super) fn gate_without_effects(&self, held: &mut Held<'_>) -> Gate {
         if !self.is_always || held.is_read {
             return Gate::default();

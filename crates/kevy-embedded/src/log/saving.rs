@@ -20,7 +20,7 @@ pub(super) const WALK_PAUSE: Duration = Duration::from_micros(50);
 /// How long a turn waits for shards. Each further attempt to lock all of them may take twice as long, up to the limit.
 const LOCKING_TIME: Duration = Duration::from_millis(2);
 const LOCKING_TIME_MAX: Duration = Duration::from_millis(256);
-/// How many times as long the callers are left alone after an attempt has failed.
+/// After a failed attempt to lock all shards, the worker rests for this multiple of the attempt's time.
 const REST_FACTOR: u32 = 10;
 
 /// What callers and the worker know of snapshots.
@@ -48,7 +48,7 @@ pub(crate) struct Turnstile {
 }
 
 impl Turnstile {
-    /// A call is about to lock this shard.
+    /// Called before a caller locks this shard. Waits while the worker has precedence there.
     #[inline]
     pub(crate) fn pass(&self, index: usize) {
         if self.closed.load(Ordering::Relaxed) == index + 1 {
@@ -190,7 +190,7 @@ impl Saver {
             if !log.lock().journal.wants_entries() {
                 break;
             }
-            // The shards take turns, because each keeps what callers change ahead of the walk until its next step.
+            // Rotate through the shards, because each buffers the old values of changed keys until its next step.
             self.left.rotate_right(1);
             let Some(mut shard) = log.turnstile.lock(core, self.left[0], deadline) else {
                 continue;

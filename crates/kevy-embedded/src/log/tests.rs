@@ -1,4 +1,4 @@
-//! `Always` while the log fails.
+//! Tests of `AppendFsync::Always` while the log fails.
 
 use super::start_worker;
 use crate::core::Core;
@@ -16,7 +16,7 @@ struct Failing {
 }
 
 impl Failing {
-    /// `is_faulty` stays unset, as calls saw it that began just before the fault.
+    /// Leaves `is_faulty` unset, to model calls that began just before the fault.
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::default().with_persist(&directory).with_shards(2);

@@ -16,7 +16,7 @@ const OPERATIONS_PER_TURN: usize = 4;
 const IDLE: Duration = Duration::from_secs(1);
 /// How long it sleeps if a snapshot waits for something.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(2);
-/// How long an end waits for a disk that fails: so often the journal tries again.
+/// How often the journal retries a failing disk while the store closes.
 const LAST_TRIES: u32 = 3;
 
 /// Starts the thread.

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Connections have their link's number as their token.
+/// The poller token of the waker. Connections use their link numbers as tokens.
 pub(super) const WAKER: Token = Token(usize::MAX - 1);
 const LISTENER: Token = Token(usize::MAX - 2);
 /// How much of each connection a turn reads.
@@ -158,7 +158,7 @@ impl Host {
         }
     }
 
-    /// After a failure, such as for want of descriptors, the next turn tries again.
+    /// Accepts pending connections. After a failure, such as a lack of descriptors, the next turn tries again.
     fn accept(&mut self, machine: &mut Machine, now: Instant) {
         while let Ok((stream, _)) = self.listener.accept() {
             let id = machine.links_mut().accept(now);
@@ -220,7 +220,7 @@ impl Host {
                 core.waiters.wake();
             }
             Action::Barrier(number) => {
-                // A command is checked under the locks of its keys, and keeps them until it has run.
+                // Locking each shard once is a barrier, since a command holds its locks from its check until it has run.
                 (0..core.shards.len()).for_each(|index| drop(core.lock_shard(index)));
                 machine.handle_barrier(number);
                 return true;
@@ -240,7 +240,7 @@ impl Host {
                 lock(&member.requests).move_result = Some(result);
                 member.notify();
             }
-            // Every turn sends what there is.
+            // `Send` needs no action, since every turn sends all pending output.
             Action::Send(_) | Action::Notice(_) => {}
         }
         false
@@ -296,7 +296,7 @@ impl Link {
         {
             match self.socket.stream.write(machine.links().output(id)) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                // The next heartbeat drives it soon enough.
+                // The request to drive the member is ignored, since the next heartbeat does that soon enough.
                 Ok(count) => _ = machine.handle_sent(id, count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.socket.is_writable = false;

@@ -41,10 +41,10 @@ pub(crate) struct Member {
     machine: Mutex<Machine>,
     standing: RwLock<Standing>,
     requests: Mutex<Requests>,
-    /// Goes with `requests`: the view has changed, followers have acknowledged, or a move has ended.
+    /// Signalled under `requests` when the view changes, followers acknowledge, or a move ends.
     changed: Condvar,
     waker: Waker,
-    /// Until the thread starts.
+    /// The host, kept here until its thread starts.
     host: Mutex<Option<Host>>,
     is_stopping: AtomicBool,
 }
@@ -52,14 +52,14 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct Standing {
     view: Option<View>,
-    /// By scope: how often a lease was given up. A write that spans that is not confirmed.
+    /// How often each scope's lease was lost. A write during which this changes is not confirmed.
     losses: Vec<u64>,
 }
 
 /// What passes between callers and the thread.
 #[derive(Debug, Default)]
 struct Requests {
-    /// Each scope at most once.
+    /// The scopes that await their first write after a take-over, each at most once.
     first_writes: Vec<ScopeIndex>,
     /// Whether a caller waits for a move, and its outcome.
     is_moving: bool,

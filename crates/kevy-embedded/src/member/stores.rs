@@ -8,7 +8,7 @@ use kevy_engine::keyspace::ForeignKeys;
 use kevy_engine::{Effects, Keyspace};
 use kevy_proto::domain::Note;
 
-/// All shards, locked: their order does not allow taking them one by one.
+/// All shards, locked together because the lock order does not allow taking them on demand.
 pub(super) struct Lent<'a> {
     pub(super) core: &'a Core,
     pub(super) held: Held<'a>,
@@ -34,7 +34,7 @@ impl kevy_member::Stores for Lent<'_> {
         (&mut shard.keyspace, &mut shard.effects)
     }
 
-    /// Each shard keeps its own effects until they are settled.
+    /// Does nothing, since each shard keeps its own effects until they are committed.
     fn record(&mut self, _: usize) {}
 
     fn set_foreign_keys(&mut self, foreign: &ForeignKeys) {
@@ -44,7 +44,7 @@ impl kevy_member::Stores for Lent<'_> {
     }
 
     fn commit(&mut self) {
-        // A fault shows in the flush that follows.
+        // The next flush reports any failure.
         self.core.settle_within(&mut self.held);
     }
 
@@ -59,7 +59,7 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// A call keeps its shards until its effects are logged.
+    /// Nothing is pending, since a call holds its shards until its effects are logged.
     fn log_commits(&mut self) -> bool {
         true
     }

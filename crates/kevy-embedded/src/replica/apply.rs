@@ -40,7 +40,7 @@ pub(super) fn apply_entry(
         Err(failure) => return Ok(Err(failure)),
     };
     let (now, mut applied) = (held.now, Ok(()));
-    // What was alive when an effect was made must be alive when it is applied.
+    // Expiry is off during the replay, so that each effect finds the keys that it found on the primary.
     set_mode(&mut held, ExpiryMode::Ignore);
     entry.for_each(|args| {
         let result = apply_routed(&mut held, core.map, args, |held, id| {

@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The first and the longest wait before connecting again, if nothing else is said.
 pub(crate) const RECONNECT: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(5));
-/// How a store is called on its primary, before a number of its own, if nothing else is said.
+/// The default prefix of a store's replica name, to which a number is appended.
 const ID: &str = "kevy-embedded-replica";
 
 /// What a store knows of its primary.
@@ -29,7 +29,7 @@ pub(crate) struct Replica {
     /// Where the primary listens for replicas.
     host: String,
     port: u16,
-    /// Whom to ask if that is down from the start.
+    /// The members to ask if the upstream is down from the start.
     members: Vec<Address>,
     sink_config: SinkConfig,
     state: Mutex<State>,
@@ -82,7 +82,7 @@ pub struct ReplicaInfo {
 }
 
 impl Replica {
-    /// For a store that is to follow somebody.
+    /// Creates the replica state, if the store is configured to follow a primary.
     ///
     /// # Errors
     /// [`KevyError::InvalidInput`] if whom is no `host:port`.

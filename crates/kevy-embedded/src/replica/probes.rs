@@ -16,7 +16,7 @@ const FIRST_TOKEN: usize = 1 << 20;
 /// How much of an answer a turn reads.
 const READ_BYTES: usize = 1024;
 
-/// The finder bounds their number.
+/// The open probe connections. The finder bounds their number.
 #[derive(Default)]
 pub(super) struct Probes(BTreeMap<LinkId, Probe>);
 

@@ -234,8 +234,8 @@ impl Transaction<'_> {
     streams::streams!(transaction_verbs);
 }
 
-/// Verbs that wait for something to come. Who waits is woken by every write and looks again: of several who wait for one key any
-/// may be served first.
+/// Blocking commands. Every write wakes all blocked threads to check again, so those that wait for one key are served
+/// in no particular order.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store};

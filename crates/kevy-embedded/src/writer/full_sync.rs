@@ -20,14 +20,14 @@ use std::time::Duration;
 const KEYS_PER_STEP: usize = 64;
 /// How many steps are taken before sockets have their turn.
 const STEPS_PER_TURN: usize = 16;
-/// How long it waits for a shard that somebody has, and between two tries to begin.
+/// The delay before the snapshot retries a locked shard, or tries to begin again.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The snapshot under way, if there is one.
 #[derive(Debug, Default)]
 pub(super) struct FullSync {
     walk: Option<Progress>,
-    /// When it is tried again to begin, or to go on with a shard that somebody has.
+    /// When the snapshot next tries to begin, or retries a locked shard.
     rests_until: Option<Instant>,
 }
 
@@ -37,11 +37,11 @@ struct Progress {
     frames: SnapshotFrames,
     /// The shard that is walked over.
     shard: usize,
-    /// How many keys there are on those before.
+    /// The number of keys in the shards that are finished.
     keys: u64,
 }
 
-/// What a step has come to.
+/// The outcome of a snapshot step.
 enum Step {
     GoOn,
     /// The replicas have no room, or the snapshot holds writes that are not durable yet.
@@ -52,7 +52,7 @@ enum Step {
 }
 
 impl FullSync {
-    /// When it wants to go on.
+    /// When the snapshot needs its next step.
     pub(super) fn deadline(&self, source: &Source, now: Instant) -> Option<Instant> {
         let is_due = match &self.walk {
             Some(walk) => walk.transfer.is_abandoned(source) || walk.may_send(source),
@@ -61,7 +61,7 @@ impl FullSync {
         is_due.then(|| self.rests_until.map_or(now, |until| until.max(now)))
     }
 
-    /// Goes on, or begins if somebody needs it.
+    /// Advances the snapshot, or begins one if a replica needs it.
     pub(super) fn drive(&mut self, core: &Core, stream: &Mutex<Stream>, now: Instant) {
         if self.deadline(&lock(stream).source, now) != Some(now) {
             return;
@@ -82,7 +82,7 @@ impl FullSync {
         }
     }
 
-    /// Gives up what is left of it.
+    /// Abandons the rest of the snapshot.
     pub(super) fn end(&mut self, core: &Core) {
         let Some(progress) = self.walk.take() else {
             return;

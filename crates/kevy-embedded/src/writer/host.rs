@@ -17,18 +17,18 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 const LISTENER: Token = Token(0);
-/// What is written wakes the thread under this name.
+/// The poller token with which writes wake the thread.
 pub(super) const WAKER: Token = Token(1);
-/// Connections are named from here on, each once.
+/// The first poller token for connections. Tokens are never reused.
 const FIRST_LINK: usize = 2;
 /// How much is asked of the machine, or read, at a time.
 const ROOM_BYTES: usize = 64 * 1024;
 /// How long the end waits for replicas to take what was written, and then for them to close.
 const END_PATIENCE: Duration = Duration::from_secs(1);
-/// How long listening rests that has failed, for want of descriptors.
+/// How long accepting pauses after a failure, such as a lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the thread has for itself.
+/// The state of the thread that serves replicas.
 #[derive(Debug)]
 pub(super) struct Host {
     poll: Poll,
@@ -39,7 +39,7 @@ pub(super) struct Host {
     links: BTreeMap<LinkId, Link>,
     next_link: usize,
     full_sync: FullSync,
-    /// Until when the end waits.
+    /// The deadline of the shutdown.
     ends_at: Option<Instant>,
 }
 
@@ -52,9 +52,9 @@ struct Link {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LinkEnd {
     Open,
-    /// What is left is sent, and then its end.
+    /// The remaining output is sent, and then the connection is half-closed.
     Closing,
-    /// Its end was sent. The other side closes as well, or it is closed at this time.
+    /// The connection is half-closed. It is dropped when the peer closes too, or at this time.
     Told(Instant),
 }
 
@@ -104,7 +104,7 @@ impl Host {
         }
     }
 
-    /// How long there is nothing to do. From now on what is written wakes.
+    /// Returns how long the thread may sleep, and lets writes wake it from now on.
     fn wait(&self, writer: &Writer, now: Instant) -> Option<Duration> {
         let mut stream = lock(&writer.stream);
         let has_work = self.links.iter().any(|(id, Link { socket, .. })| {
@@ -149,7 +149,7 @@ impl Host {
         self.for_each_link(writer, now, |link, id| {
             link.read(id, writer, &mut buffer, now)
         });
-        // This precedes the answer and the snapshot for a new replica, so that it can apply all entries behind them.
+        // Derived effects are turned off before a replica that cannot apply them gets its answer or snapshot.
         writer.publish_needs_values();
         if self.ends_at.is_some() {
             self.full_sync.end(core);
@@ -216,7 +216,7 @@ impl Host {
         }
     }
 
-    /// At the end, connections that have taken all that was written are told so.
+    /// During a shutdown, closes the connections that have been sent all entries.
     fn close_those_that_have_all(&mut self, stream: &Stream) {
         for (id, link) in &mut self.links {
             if stream.undurable.is_empty() && !stream.source.has_output(*id) {

@@ -37,18 +37,18 @@ use undurable::Undurable;
 /// How many bytes of entries are kept for replicas that lag, if nothing else is said.
 pub(crate) const BACKLOG_BYTES: usize = 256 << 20;
 
-/// What a store that others follow has for it.
+/// The primary's side of replication in an embedded store.
 #[derive(Debug)]
 pub(crate) struct Writer {
     /// Where replicas connect.
     pub(crate) address: SocketAddr,
     stream: Mutex<Stream>,
-    /// An entry must be safe here before it is sent.
+    /// The store's log. An entry is sent only once it is safe there.
     log: Option<Arc<Log>>,
     /// As [`Source::needs_values`], for calls that do not hold the stream's lock yet.
     needs_values: AtomicBool,
     waker: Waker,
-    /// For the thread, until it begins.
+    /// The host, kept here until its thread starts.
     host: Mutex<Option<Host>>,
 }
 
@@ -89,7 +89,7 @@ pub struct WriterInfo {
     pub replicas: Vec<WriterReplica>,
 }
 
-/// One who follows a store.
+/// A replica of this store.
 ///
 /// ```
 /// use kevy_embedded::{Config, Store, WriterReplica};
@@ -122,7 +122,8 @@ pub struct WriterReplica {
 }
 
 impl Writer {
-    /// For a store that others are to follow and whose files were loaded (`is_empty` if they held nothing).
+    /// Creates the primary's state after the files are loaded, if replicas are enabled. `is_empty` says that the store
+    /// has no keys.
     ///
     /// # Errors
     /// If the address cannot be had.
@@ -151,8 +152,8 @@ impl Writer {
             backlog_bytes: config.embed_writer_backlog,
             ..SourceConfig::new(ShardId(0), 1)
         };
-        // Only an empty store is where every history begins. What was written by an earlier run is of no history: nobody
-        // else has what a crash may have left of it.
+        // Offset 0 means an empty store, so loaded keys start at 1. Each run begins a new history, since a crash may
+        // have lost entries that replicas have.
         let offset = u64::from(!is_empty);
         let mut source = Source::new(source_config, History::unknown(), offset);
         source.set_sync_reserve(config.embed_writer_backlog);
@@ -300,7 +301,8 @@ mod tests {
         ReplicaClient::connect(writer.address, "c", 0).unwrap()
     }
 
-    /// The primary says twice that it has written entry `offset`, and nothing else: what it was about to send would have come between.
+    /// Waits for two heartbeats that announce entry `offset`. Anything that the primary was about to send would have
+    /// arrived between them.
     fn await_silence(client: &mut ReplicaClient, offset: u64) {
         let mut heartbeats = 0;
         while heartbeats < 2 {
@@ -343,7 +345,7 @@ mod tests {
         before.set(b"k", b"old").unwrap();
         drop(before);
         let (shared, writing) = write_without_disk(directory.path());
-        // It begins when the write is in the stream.
+        // The snapshot must begin after the write has entered the stream.
         let writer = shared.core.writer.as_ref().unwrap();
         while lock(&writer.stream).source.last_offset() < 2 {
             std::thread::yield_now();

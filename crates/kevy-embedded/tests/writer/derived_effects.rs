@@ -89,7 +89,7 @@ fn a_client_that_may_lack_the_inputs_gets_the_results() {
 }
 
 #[test]
-fn such_a_client_gets_a_snapshot_in_place_of_earlier_requests() {
+fn a_client_that_may_lack_the_inputs_gets_a_snapshot_instead_of_derived_effects() {
     let (store, address) = writer(Config::default().with_shards(4));
     fill(&store);
     derive(&store, true);

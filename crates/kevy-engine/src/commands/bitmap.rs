@@ -197,7 +197,7 @@ fn bitpos(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         return Ok(());
     };
     let range = clamped_range(start, end, bytes.len() * 8 / unit);
-    // Without an end, zeros follow the string.
+    // Without an explicit end, the string counts as padded with zeros.
     let open = !bit && args.len() < 5 && !range.is_empty();
     let position = bits::find(bytes, bit, range.start * unit..range.end * unit)
         .or_else(|| open.then_some(bytes.len() * 8));

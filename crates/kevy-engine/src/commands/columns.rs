@@ -1,4 +1,4 @@
-//! Columns that many rows have in common.
+//! Values that the metadata of many commands share.
 
 use crate::CommandSpec;
 use kevy_proto::command::{Flags, Keys, ONE_KEY, Placement, Spec};

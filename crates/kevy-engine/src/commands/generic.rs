@@ -218,11 +218,11 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
             effects.emit(&[b"DEL", from]);
         });
     }
-    // An expired entry in the way goes first, with its effect and count.
+    // Remove an expired destination first, so that its expiry is logged and counted.
     cx.keyspace.remove(to, cx.now, cx.effects);
     cx.keyspace.rename(from, to);
     if is_by_name {
-        // Readers find the changed keys at argument 1 of each effect.
+        // The destination gets an effect of its own, because consumers of effects look for the changed key at argument 1.
         cx.effects.labelled(to, "", |effects| {
             effects.emit_unnoticed(&[b"DEL", to]);
         });
@@ -247,7 +247,7 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
 /// if that is logged in place of the value.
 fn place(cx: &mut Context<'_>, entry: Detached, request: Option<(u32, Derivation<'_>)>) {
     let (key, database) = (entry.key(), cx.keyspace.database());
-    // An expired entry in the way goes first, with its effect and count.
+    // Remove an expired destination first, so that its expiry is logged and counted.
     cx.keyspace.remove(key, cx.now, cx.effects);
     cx.effects.in_database(database, |effects| {
         effects.labelled(key, "copy_to", |effects| match request {
@@ -287,7 +287,7 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
             cx.effects
                 .in_database(to, |of| of.label(first, key, "move_to"));
         } else {
-            // Readers find the changed keys at argument 1 of each effect.
+            // The destination gets an effect of its own, because consumers of effects look for the changed key at argument 1.
             cx.effects.in_database(to, |of| of.emit(&[b"DEL", key]));
             cx.effects.emit(&[b"MOVE", key, args.at(2)]);
         }

@@ -75,7 +75,7 @@ const fn row(
     }
 }
 
-/// Changes the hash at `key`, if there is one, at the time that the change is given.
+/// Changes the hash at `key`, if there is one. The callback is given the time for field expiry.
 fn edit<R>(
     cx: &mut Context<'_>,
     key: &[u8],

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_of_an_effect_is_where_its_row_says() {
+    fn the_key_of_an_effect_matches_the_command_metadata() {
         for words in [
             &["SET", "k", "v"][..],
             &["XGROUP", "CREATE", "k", "g", "0"],

@@ -172,7 +172,7 @@ fn debug_object(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> 
     Ok(())
 }
 
-/// What Redis adds about a large list.
+/// The additional `DEBUG OBJECT` fields that Redis shows for a large list.
 fn quicklist(entry: &Entry, max: i64) -> String {
     let bytes = entry.memory_bytes();
     format!(" ql_listpack_max:{max} ql_compressed:0 ql_uncompressed_size:{bytes}")

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_cut_to_the_list() {
+    fn ranges_are_clamped_to_the_list() {
         assert_eq!(range_of(0, -1, 3), 0..3);
         assert_eq!(range_of(-100, 100, 3), 0..3);
         assert_eq!(range_of(1, 1, 3), 1..2);

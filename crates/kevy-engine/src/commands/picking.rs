@@ -1,4 +1,4 @@
-//! Arguments that the commands share which pop elements of a collection or draw them at random.
+//! Argument parsing shared by the commands that pop or randomly pick elements.
 
 use super::is_option;
 use crate::number::{integer, parse_i64};
@@ -33,7 +33,7 @@ impl<'a, End> BatchPop<'a, End> {
         let options = args.skip(key_count).skip(1);
         let count = match options.len() {
             0 => 1,
-            // A second `COUNT`, or one without a number, is no option.
+            // A second `COUNT`, or one without a number, is a syntax error.
             given if given > 1 && is_option(options, 0, "count") => {
                 let count = positive(options.at(1), "ERR count should be greater than 0")?;
                 if given > 2 {

@@ -8,7 +8,7 @@ use super::columns::in_group;
 use crate::CommandSpec;
 use kevy_proto::command::{Flags, Keys, Spec};
 
-/// What most rows of sets share.
+/// The metadata that most set commands share.
 const fn row(
     name: &'static str,
     arity: i32,

@@ -148,7 +148,7 @@ fn store(
 enum Order<'a> {
     /// As the collection has them (`BY` without `*`).
     AsTheyAre,
-    /// By themselves or by what a pattern leads to.
+    /// Sort by the elements themselves, or by the values that `pattern` looks up.
     By {
         pattern: Option<&'a [u8]>,
         /// As text, not as numbers.

@@ -23,7 +23,8 @@ use alloc::format;
 use alloc::vec::Vec;
 use kevy_proto::resp::{Encoder, ErrorReply};
 
-/// Whether the request is an effect. Those rebuild a stream in an order, and may hold states, that a client is refused.
+/// Whether the request is replayed from a log or a primary. A replay may pass through states that clients are not
+/// allowed to create.
 fn is_replayed(keyspace: &Keyspace) -> bool {
     keyspace.expiry_mode() == ExpiryMode::Ignore
 }
@@ -160,20 +161,20 @@ fn emit_progress(
     ]);
 }
 
-/// There is no such group, or no stream that could have it; what `after` adds is the command's own.
+/// The error for a missing stream or group. `after` is a suffix that depends on the command.
 fn no_group(key: &[u8], group: &[u8], after: &str) -> ErrorReply {
     const MIDDLE: &[u8] = b"' or consumer group '";
     let names = [shown(key), MIDDLE, shown(group)].concat();
     ErrorReply::quoting("NOGROUP No such key '", &names, &["'", after].concat())
 }
 
-/// There is such a stream, but no such group.
+/// The error for a group that is missing from an existing stream.
 fn no_group_in_key(key: &[u8], group: &[u8]) -> ErrorReply {
     let names = [shown(group), b"' for key name '", shown(key)].concat();
     ErrorReply::quoting("NOGROUP No such consumer group '", &names, "'")
 }
 
-/// The options do not fit the subcommand `given` of `container`.
+/// The error for options that do not suit the subcommand `given` of `container`.
 fn bad_subcommand(given: &[u8], container: &str) -> ErrorReply {
     const LONGEST_QUOTED_BYTES: usize = 128;
     let given = &given[..given.len().min(LONGEST_QUOTED_BYTES)];

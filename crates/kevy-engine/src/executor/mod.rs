@@ -55,11 +55,11 @@ pub trait Shards {
         out: &mut BytesMut,
     ) -> Ran;
 
-    /// The loans are back: records each effect on the shard of its key.
+    /// Records each effect on the shard that owns its key, after borrowed keys have been returned.
     fn record_by_key(&mut self, host: ShardId);
 }
 
-/// Runs a planned command and appends its reply, which may be an error. A cursor is the host's to follow.
+/// Runs a planned command and appends its reply, which may be an error. The caller must continue a `SCAN` across shards itself.
 pub fn execute(
     shards: &mut impl Shards,
     plan: &mut Plan,
@@ -103,6 +103,7 @@ fn run_key_by_key(
     let Plan {
         keys, spans, reply, ..
     } = plan;
+    // Each run gets the arguments before the first key, and one key with the values that follow it.
     let (first, step) = (keys[0].0, keys[1].0 - keys[0].0);
     let (mark, mut sum, mut ran) = (out.len(), 0, Ok(None));
     if how == Join::ByPosition {
@@ -180,7 +181,7 @@ fn run_everywhere(
     let mut parts = Vec::new();
     for id in (0..request.map.shards()).map(ShardId) {
         let mut reply = BytesMut::new();
-        // What is wrong with the arguments shows on the first shard.
+        // An error in the arguments is already reported by the first shard.
         shards
             .run_on(id, request.args, &mut reply)
             .inspect_err(|_| out.extend_from_slice(&reply))?;

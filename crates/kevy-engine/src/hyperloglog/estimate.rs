@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn square_roots_are_those_of_the_machine() {
+    fn square_roots_match_the_standard_library() {
         extern crate std;
         let mut x = 0.999_999_9;
         while x > 1.0 / 16_384.0 {

@@ -88,7 +88,7 @@ fn value_run(count: u8, length: usize) -> u8 {
     0x80 | (count - 1) << 2 | (length - 1) as u8
 }
 
-/// What became of a register to be raised.
+/// The outcome of raising a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Raised {
     /// The register already held at least the count.
@@ -116,6 +116,7 @@ pub(super) fn raise(
         return Ok(Raised::No);
     }
     let end = place.at + run.bytes;
+    // The run is split in three: the registers before this one, this one, and those after it.
     let before = index - place.first;
     let after = run.length - before - 1;
     let mut new = Vec::with_capacity(5);

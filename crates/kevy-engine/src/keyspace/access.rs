@@ -22,9 +22,10 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// For this many minutes after a reading began, later accesses are not taken for very old ones.
+/// An access up to this many minutes after a reader was created counts as recent, and not as a wrapped, very old one.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
-/// Younger keys are not ranked by size. Their tick holds so much of the cache that the mix of sizes would swing, and leave gaps.
+/// Keys used within this many ticks are not ranked by size. They are so many that the mix of sizes would oscillate and
+/// fragment the heap.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
 /// Under LFU, the idle time of a key that was used once counts this many times that of a key that
 /// has decayed to its counter.
@@ -42,7 +43,7 @@ pub enum AccessTracking {
     Lfu,
 }
 
-/// What files keep of a key's use.
+/// A key's idle time or access frequency, as stored in files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Access {
@@ -214,7 +215,8 @@ impl AccessReader {
             Meaning::Lfu { decay_minutes } => {
                 let read = lfu::read(clock, self.now, decay_minutes);
                 let is_new = read.count == FIRST_COUNT && read.idle_minutes == 0;
-                // A key that has just decayed to a new key's counter was used twice, perhaps a moment ago. It is no worse.
+                // A key that has decayed to a new key's counter was used at least twice, so it must not be evicted
+                // before a new key.
                 let idle = i64::from(read.idle_minutes + u32::from(is_new));
                 let score = idle - self.now.0 / 60_000 - (i64::from(read.count) << 32);
                 let bytes = if is_new {
@@ -253,7 +255,7 @@ impl Access {
         effects.emit(&[ACCESS, key, kind, digits.format(number).as_bytes()]);
     }
 
-    /// The key and its use, if that is what a request of a snapshot says.
+    /// Parses an `ACCESS` request of a snapshot into its key and access data. Returns `None` for other requests.
     #[inline]
     pub fn parse(request: Args<'_>) -> Option<(&[u8], Self)> {
         if request.len() != 4 || request.at(0) != ACCESS {
@@ -361,7 +363,7 @@ impl Keyspace {
         }
     }
 
-    /// Takes what a file says of the use of a key that is here.
+    /// Sets the idle time or frequency of an existing key from a file.
     pub fn restore_access(&mut self, key: &[u8], access: Access, now: UnixMillis) {
         if !self.tracker.is_chosen && matches!(access, Access::Frequency(_)) {
             self.begin_counting(now);
@@ -373,7 +375,7 @@ impl Keyspace {
         }
     }
 
-    /// The file has counters, so the keys that came without one are new keys.
+    /// Switches to frequency tracking because the file has counters. Keys that were loaded without one count as new.
     fn begin_counting(&mut self, now: UnixMillis) {
         self.set_access_tracking(AccessTracking::Lfu);
         self.tracker.is_saved = true;
@@ -466,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keyspace_without_a_policy_carries_what_a_file_has() {
+    fn imported_access_data_is_kept_without_an_eviction_policy() {
         let mut keyspace = Keyspace::new(1);
         for key in [b"a", b"b"] {
             keyspace.set_string(key, b"v", Expiry::Never, at(0), &mut Effects::off());

@@ -64,7 +64,7 @@ impl Parts<'_> {
             | u64::from(self.clock) << CLOCK_SHIFT
     }
 
-    /// Whether they are kept as a long string, where values of `large_bytes` are large. Its pieces rebuild a raw string.
+    /// Whether these parts are stored as a long string, given the threshold `large_bytes`. Its pieces rebuild a raw string.
     #[inline]
     fn are_long(&self, large_bytes: usize) -> bool {
         (self.value.len() >= large_bytes && self.encoding == Encoding::Raw)

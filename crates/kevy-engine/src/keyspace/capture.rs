@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use kevy_proto::time::UnixMillis;
 
-/// What a snapshot keeps beside those of the databases.
+/// The state of a snapshot that is common to all databases.
 #[derive(Debug)]
 pub(super) struct Capture {
     /// How many entries are written to their end.
@@ -74,8 +74,8 @@ impl Keyspace {
         }
     }
 
-    /// Hands out to `effects`, which are empty, what rebuilds about `count` more entries, or a piece of a large one, and what had
-    /// to be written ahead.
+    /// Fills the empty `effects` with the next part of the snapshot: about `count` entries or a piece of a large one,
+    /// plus entries that were saved before a change.
     pub fn advance_snapshot(&mut self, count: usize, effects: &mut Effects) -> SnapshotProgress {
         let Some(mut capture) = self.capture.take() else {
             return SnapshotProgress::Gone;

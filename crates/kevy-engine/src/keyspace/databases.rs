@@ -120,7 +120,7 @@ impl Others {
         self.by_number.iter().map(|(number, of)| (*number, &**of))
     }
 
-    /// The databases, for changes that leave the sums as they are.
+    /// Iterates over the databases, for changes that do not affect the cached totals.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.by_number.values_mut().map(|of| &mut **of)
     }

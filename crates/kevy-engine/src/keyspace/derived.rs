@@ -11,7 +11,7 @@ use kevy_proto::resp::Args;
 /// A smaller result is logged as it is. That costs little more space, and nobody has to compute it again.
 const LEAST_RESULT_BYTES: usize = 512;
 
-/// A keyspace's part in derived effects.
+/// A keyspace's state for logging requests in place of their results.
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
     is_allowed: bool,

@@ -11,7 +11,7 @@ use kevy_proto::time::UnixMillis;
 pub struct Detached {
     database: u32,
     entry: Entry,
-    /// Takes the place of its clock, in a keyspace that may track otherwise.
+    /// Access data that overrides the entry's clock, since the target keyspace may use another eviction policy.
     access: Option<(Access, UnixMillis)>,
 }
 

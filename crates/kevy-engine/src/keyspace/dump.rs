@@ -63,7 +63,7 @@ pub enum DumpProgress {
 #[derive(Debug)]
 pub(super) struct Dump {
     reader: Weak<Terms>,
-    /// One for each database that is not written to its end. The last goes first.
+    /// One walk for each database that is not completely written. The last is processed first.
     walks: Vec<Walk>,
     backlog: Backlog,
 }
@@ -82,7 +82,7 @@ struct Walk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Table {
     Database(u32),
-    /// By [`Database::flush`]. While a snapshot needs it too, it lies with that.
+    /// A flushed database, identified by [`Database::flush`]. A snapshot that also needs it holds it.
     Flushed(u64),
 }
 

@@ -19,7 +19,7 @@ use kevy_proto::time::{Now, UnixMillis};
 /// The longest string that Redis keeps beside its header (`OBJ_ENCODING_EMBSTR_SIZE_LIMIT`), in bytes.
 pub const EMBSTR_LIMIT_BYTES: usize = 44;
 
-/// An entry, some slack and its share of a segment's index.
+/// The table memory charged for each key: its entry, spare capacity and a share of the segment's index.
 pub(super) const TABLE_SHARE_BYTES: usize = 21;
 
 /// How a value is stored, by the names that `OBJECT ENCODING` uses.

@@ -19,8 +19,8 @@ impl Keyspace {
         self.events.note(class, name, key);
     }
 
-    /// Notes what a command did that stores its result in `key`: it is there now, or not, and was there before, or not. Its effects
-    /// begin with number `first`.
+    /// Records the event of a command that stores its result in `key`, given whether the key exists now and existed
+    /// before. Its effects begin at index `first`.
     pub(crate) fn note_stored(
         &mut self,
         (class, name): (EventClasses, &'static str),
@@ -48,7 +48,8 @@ impl Keyspace {
         self.events.begin_entry();
     }
 
-    /// To be called before each effect of that entry, without its tag. Returns whether it is a label, which is not to be run.
+    /// Call this before each effect of a replicated entry, without the database tag. Returns whether the effect is an
+    /// event label, which must not be run.
     #[doc(hidden)]
     #[inline]
     pub fn take_label(&mut self, effect: Args<'_>) -> bool {

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_used_keys_go_first() {
+    fn the_least_used_keys_are_evicted_first() {
         use EvictionPolicy as P;
         for policy in [P::AllKeysLru, P::AllKeysLfu, P::VolatileLru, P::VolatileLfu] {
             let mut keyspace = filled(policy);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn of_keys_that_were_used_alike_the_largest_go_first() {
+    fn among_equally_used_keys_the_largest_are_evicted_first() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
             keyspace.track_access_for(policy);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn of_keys_that_were_used_in_one_second_the_earlier_go_first() {
+    fn keys_used_within_one_second_are_evicted_in_order_of_use() {
         let (mut keyspace, effects) = (Keyspace::new(7), &mut Effects::off());
         fill(&mut keyspace, "early", 4_000, Expiry::Never, 8);
         let unix = UnixMillis(8_250);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_were_used_after_the_moment_of_the_choice_count_as_busy() {
+    fn keys_with_an_access_time_in_the_future_count_as_recently_used() {
         let mut keyspace = Keyspace::new(7);
         fill(&mut keyspace, "unused", 4_000, Expiry::Never, 1);
         fill(&mut keyspace, "busy", 2_000, Expiry::Never, 10);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn large_keys_that_may_be_busy_go_no_sooner_than_others() {
+    fn large_keys_that_may_be_hot_are_evicted_no_sooner_than_others() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let (mut keyspace, large) = (Keyspace::new(7), "large".repeat(100));
             keyspace.track_access_for(policy);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn new_keys_go_between_the_idle_and_the_recent_ones_that_have_decayed_to_their_counter() {
+    fn lfu_evicts_new_keys_after_idle_keys_and_before_recently_used_ones() {
         let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
         keyspace.track_access_for(policy);
         for _ in 0..2 {
@@ -277,13 +277,13 @@ mod tests {
         }
         fill(&mut keyspace, "once", 4_000, Expiry::Never, 1);
         assert_eq!(left_after(&mut keyspace, policy, 2_000, "busy"), 1_000);
-        // An even choice between them and the new ones would leave 600.
+        // Choosing evenly between idle and new keys would leave 600 idle ones.
         let idle = left_after(&mut keyspace, policy, 0, "idle");
         assert!(idle < 300, "{idle}");
     }
 
     #[test]
-    fn of_keys_with_one_counter_those_that_were_idle_longest_go_first() {
+    fn among_keys_with_equal_counters_the_longest_idle_are_evicted_first() {
         for uses in [1, 2] {
             let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu);
             keyspace.track_access_for(policy);
@@ -294,8 +294,8 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_yields_more_victims_if_they_are_about_as_bad() {
-        // So many of 480 keys were set at second 0, and the others at `later`.
+    fn a_sample_yields_more_victims_if_their_idle_times_are_similar() {
+        // Of 480 keys, `early` are set at second 0 and the others at second `later`.
         let victims = |(early, later, now): (usize, i64, i64)| {
             let mut keyspace = Keyspace::new(7);
             fill(&mut keyspace, "early", early, Expiry::Never, 0);
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_database_of_unused_keys_goes_before_a_large_busy_one() {
+    fn a_small_idle_database_is_evicted_before_a_large_busy_one() {
         let mut keyspace = Keyspace::new(7);
         keyspace.in_database(3, |of| fill(of, "unused", 4_000, Expiry::Never, 1));
         fill(&mut keyspace, "busy", 10_000, Expiry::Never, 8);
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_to_expire_goes_first_by_ttl() {
+    fn volatile_ttl_evicts_the_key_that_expires_next() {
         let mut keyspace = filled(EvictionPolicy::VolatileTtl);
         assert_eq!(
             evict(&mut keyspace, EvictionPolicy::VolatileTtl, 4),

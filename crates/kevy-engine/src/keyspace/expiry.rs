@@ -19,7 +19,7 @@ pub enum Expiry {
     At(UnixMillis),
 }
 
-/// What a keyspace does with keys whose time has come.
+/// What a keyspace does with keys that have expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ExpiryMode {
     /// Removes them (a primary).
@@ -43,7 +43,7 @@ pub(super) struct Deadlines {
     len: usize,
     /// The sum of all deadlines, for their average.
     sum: i128,
-    /// How many of them hide a value that is still being transferred.
+    /// How many of the deadlines only hide a value that is still being transferred.
     hidden: usize,
 }
 
@@ -133,7 +133,7 @@ impl Deadlines {
 }
 
 impl Keyspace {
-    /// Removes keys whose time has come, then fields of hashes whose time has come, the earliest first, at most `budget` of
+    /// Removes keys that have expired, then fields of hashes that have expired, the earliest first, at most `budget` of
     /// them together, each with its `DEL` or `HDEL` effect. Says whether more are due.
     pub fn expire_due(&mut self, now: Now, budget: usize, effects: &mut Effects) -> bool {
         if !self.expires_actively() {
@@ -190,7 +190,7 @@ impl Keyspace {
         self.deadlines.len() + self.others.expiring()
     }
 
-    /// How many of them, and of [`Keyspace::len`], hold a value that is still being transferred. Clients are not told of these.
+    /// How many keys hold a value that is still being transferred. [`Keyspace::len`] includes them, but clients do not see them.
     #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
         self.tables().map(|(.., of)| of.hidden).sum()
@@ -206,12 +206,12 @@ impl Keyspace {
         self.active_expire = on;
     }
 
-    /// Chooses what happens to keys whose time has come.
+    /// Chooses what happens to keys that have expired.
     pub fn set_expiry_mode(&mut self, mode: ExpiryMode) {
         self.expiry_mode = mode;
     }
 
-    /// What happens to keys whose time has come.
+    /// What happens to keys that have expired.
     pub fn expiry_mode(&self) -> ExpiryMode {
         self.expiry_mode
     }
@@ -240,7 +240,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes those of the keys in `met` whose time has come, if this keyspace removes: the walk that met them could not.
+    /// Removes the expired keys among `met`, if this keyspace expires keys. The iteration that found them could not.
     pub(crate) fn expire_found(&mut self, met: &[Vec<u8>], now: Now, effects: &mut Effects) {
         for key in met {
             self.is_alive(key, now, effects);

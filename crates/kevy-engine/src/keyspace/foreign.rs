@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_foreign_key_is_hidden_until_it_becomes_own() {
+    fn an_expired_foreign_key_is_hidden_until_this_node_owns_it() {
         let (mut keyspace, mut effects) = (keyspace(), Effects::off());
         assert!(!keyspace.is_alive(b"a:1", at(30), &mut effects));
         assert!(!keyspace.expire_due(at(30), 10, &mut effects));

@@ -106,7 +106,7 @@ impl Frontier {
         true
     }
 
-    /// `entries` are all those before position `next`.
+    /// Advances over `entries`, which must be all remaining entries before position `next`.
     fn pass(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -118,7 +118,7 @@ impl Frontier {
             let is_due = self.skipped.remove_by_key(entry.key()).is_none();
             if is_due && write(entry).is_break() && passed < entries.len() {
                 self.next = position(table.hash(entries[passed].key()));
-                // The next step meets again those that share its first position.
+                // Entries that share the next step's first position will be visited again by that step.
                 for entry in entries[..passed].iter().rev() {
                     if !self.skip(table.hash(entry.key()), entry.key()) {
                         break;

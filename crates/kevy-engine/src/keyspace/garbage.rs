@@ -86,7 +86,7 @@ impl Keyspace {
     /// Frees an entry that nothing needs any more, now or later.
     pub(super) fn throw_away(&mut self, entry: Entry) {
         let bytes = entry.memory_bytes();
-        // A string is one allocation, whatever its size.
+        // A string is freed at once, since it is a single allocation whatever its size.
         if bytes >= LARGE_VALUE_BYTES && entry.string().is_err() {
             self.collect(Content::Value { _entry: entry }, bytes);
         }

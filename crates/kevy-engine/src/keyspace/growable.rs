@@ -15,7 +15,7 @@ const DOUBLE_BELOW_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct StringMut<'a> {
     bytes: &'a mut Vec<u8>,
-    /// Only a long string has any.
+    /// The snapshots and transfers that are reading the string. Only a long string has any.
     captures: Option<&'a mut StringCaptures>,
     used_bytes: &'a mut usize,
     /// What the allocation cost before the change.
@@ -114,7 +114,7 @@ fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
     let bytes = match entry {
         Entry::String(blob) => {
             if let Some(long) = blob.as_long_mut() {
-                // A copy of shared bytes may have less room.
+                // Unshare the bytes now, because the copy may have less capacity.
                 long.edit();
                 return;
             }

@@ -68,13 +68,13 @@ fn minute_and_tick(now: UnixMillis) -> (u32, u32) {
 mod tests {
     use super::*;
 
-    /// So many seconds after the last minute before the clock wraps has begun.
+    /// The time this many seconds into the last minute before the clock wraps.
     fn at(seconds: i64) -> UnixMillis {
         UnixMillis((230 * 131_072 - 1) * 60_000 + seconds * 1000)
     }
 
     #[test]
-    fn every_counter_is_kept_at_any_second() {
+    fn every_counter_value_round_trips_at_any_time() {
         for (count, second) in (0..=255).flat_map(|count| (0..120).map(move |at| (count, at))) {
             let clock = pack(count, at(second));
             assert!(clock <= CLOCK_MASK);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_counter_has_its_idle_time_in_sixteenths_of_a_minute() {
+    fn a_low_counter_stores_its_idle_time_in_sixteenths_of_a_minute() {
         for (second, expected) in [
             (45, (6, 0, 0)),
             (53, (6, 0, 2)),

@@ -136,7 +136,7 @@ impl Keyed for Entry {
 /// The keys of one shard.
 #[derive(Debug)]
 pub struct Keyspace {
-    /// The selected database. `table`, both deadlines, `used_bytes` and `snapshot` are its own.
+    /// The selected database, to which `table`, both deadline indexes, `used_bytes` and `snapshot` belong.
     database: u32,
     others: databases::Others,
     table: SegmentedTable<Entry>,
@@ -151,7 +151,7 @@ pub struct Keyspace {
     touching: bool,
     expiry_mode: ExpiryMode,
     foreign: ForeignKeys,
-    /// Set if `foreign` has prefixes.
+    /// The usage per prefix. Set if `foreign` has prefixes.
     shares: Option<Box<usage::Shares>>,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
@@ -174,7 +174,7 @@ pub struct Keyspace {
     scoped: scoped::Form,
     large_value_bytes: usize,
     stagings: Option<Box<staging::Stagings>>,
-    /// Empty between commands.
+    /// The keys borrowed from other keyspaces for the running command.
     borrowed: Vec<lending::Borrowed>,
 }
 
@@ -234,13 +234,13 @@ impl Keyspace {
         self.table.get(place)
     }
 
-    /// Looks at a key without noting the access (`OBJECT`, `TTL`, `TYPE`, `EXISTS`); counts a hit or a miss.
+    /// Looks at a key without noting the access, as `TTL`, `TYPE` and `EXISTS` do. Counts a hit or a miss.
     pub fn peek(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
         let place = self.counted(key, now, effects)?;
         self.table.get(place)
     }
 
-    /// Looks at a key for its administration (`OBJECT`): as [`Keyspace::peek`], but that a key is not there is no event.
+    /// As [`Keyspace::peek`], but a missing key causes no `keymiss` event.
     pub fn inspect(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
         let place = self.visible(key, now, effects);
         self.count(place.is_some());
@@ -343,7 +343,7 @@ impl Keyspace {
         self.discard_all();
     }
 
-    /// Number of keys in all databases, those included whose time has come but that nobody met yet.
+    /// The number of keys in all databases, including expired ones that are not removed yet.
     pub fn len(&self) -> usize {
         self.table.len() + self.others.keys()
     }
@@ -450,7 +450,7 @@ impl Keyspace {
     }
 }
 
-/// Whether the time of `entry` has come: strictly after its deadline, as in Redis.
+/// Whether `entry` has expired. As in Redis, that is strictly after its deadline.
 #[inline]
 fn is_due(entry: &Entry, now: Now) -> bool {
     entry

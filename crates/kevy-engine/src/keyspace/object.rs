@@ -58,7 +58,7 @@ macro_rules! body {
     };
 }
 
-/// Borrows the word of a layout.
+/// Borrows the `Word` (key length and access clock) of any layout.
 macro_rules! word {
     ($layout:expr) => {{
         let (Layout::Inline { word, .. }
@@ -257,7 +257,7 @@ impl Object {
     }
 }
 
-/// A deadline as a [`TinyList`] stores it. The earliest possible one is moved by a millisecond.
+/// Encodes a deadline for a [`TinyList`]. The smallest value means no deadline, so it is moved by a millisecond.
 fn stored(deadline: Option<i64>) -> i64 {
     deadline.map_or(NO_DEADLINE, |at| at.max(NO_DEADLINE + 1))
 }

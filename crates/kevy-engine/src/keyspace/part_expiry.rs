@@ -18,7 +18,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes up to `budget` fields whose time has come, the earliest first.
+    /// Removes up to `budget` fields that have expired, the earliest first.
     pub(super) fn expire_parts(&mut self, now: Now, budget: usize, effects: &mut Effects) {
         let mut left = budget;
         while left > 0

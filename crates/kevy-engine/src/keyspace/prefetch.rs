@@ -62,7 +62,7 @@ impl Keyspace {
     /// How many keys are prefetched together: somewhat more misses than a core can have outstanding.
     pub const PREFETCHED_KEYS: usize = 32;
 
-    /// All steps, for the first [`Keyspace::PREFETCHED_KEYS`] keys.
+    /// Runs all prefetch steps for the first [`Keyspace::PREFETCHED_KEYS`] keys.
     pub fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let mut all = [Prefetch {
             hash: 0,

@@ -153,7 +153,7 @@ impl Keyspace {
     }
 }
 
-/// Emits nothing if every possible key is spared.
+/// Emits the scoped effect, unless it spares every possible key.
 fn emit(spared: &ForeignKeys, database: u32, request: &[&[u8]], effects: &mut Effects) {
     if spared.stems().all(|stem| spared.contains(stem)) {
         return;

@@ -18,8 +18,7 @@ use core::ops::{ControlFlow, RangeInclusive};
 
 /// A step that is asked for this many entries writes one piece of large values.
 const ENTRIES_PER_PIECE: usize = 64;
-/// In a table of this many keys, a step that is asked for a part of a segment takes all of it, or
-/// about this many bytes.
+/// From this many keys on, a snapshot step takes a whole table segment, up to about `SEGMENT_STEP_BYTES`.
 const MANY_KEYS: usize = 4096;
 const SEGMENT_COUNTS: RangeInclusive<usize> = 64..=256;
 const SEGMENT_STEP_BYTES: usize = 64 * 1024;
@@ -39,7 +38,7 @@ pub(super) struct Snapshot {
     entries: u64,
     extras: Extras,
     large_value_bytes: usize,
-    /// A value has lost its capture.
+    /// A large value was replaced while it was being written, so the snapshot is incomplete.
     is_broken: bool,
 }
 
@@ -65,9 +64,9 @@ impl Extras {
 /// What is left to write of a large value.
 #[derive(Debug)]
 enum Rest {
-    /// All of it, before it changes: it is one allocation, or one piece.
+    /// The value is written in one step, before it changes, because it is one allocation or one piece.
     Whole,
-    /// Its pieces, under the key that it had.
+    /// The value is written in pieces, under the key that it had when the snapshot began.
     Pieces(Transfer),
 }
 
@@ -168,6 +167,7 @@ impl Keyspace {
         } else {
             snapshot.frontier.advance(&self.table, count, write);
         }
+        // Capturing a large value needs mutable access, so it begins only after the walk has released the table.
         for key in large {
             if let Some(entry) = self.held_mut(&key) {
                 snapshot.begin_large(entry);
@@ -388,7 +388,8 @@ impl Snapshot {
         true
     }
 
-    /// A command has replaced a collection where it should have changed it. The snapshot would lack elements.
+    /// Marks the snapshot as broken: a command replaced a partly written collection instead of changing it, so elements
+    /// would be missing.
     fn note_broken(&mut self) {
         debug_assert!(false, "a value keeps its capture until it is written");
         self.is_broken = true;

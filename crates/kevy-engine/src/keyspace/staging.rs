@@ -42,7 +42,7 @@ struct StagingKey {
     is_cancelled: AtomicBool,
 }
 
-/// A keyspace's part in stagings.
+/// The staged renames into and out of a keyspace.
 #[derive(Debug, Default)]
 pub(super) struct Stagings {
     outgoing: Vec<Outgoing>,
@@ -61,9 +61,9 @@ pub(crate) struct Outgoing {
     transfer: Transfer,
     /// All pieces were emitted.
     is_copied: bool,
-    /// The effects on `from` since the transfer began that were not emitted: their number and encoding, a piece each.
+    /// The changes to `from` since the transfer began that are not emitted yet, in chunks of an effect count and encoded bytes.
     changes: VecDeque<(u64, BytesMut)>,
-    /// How many more bytes of them may wait.
+    /// How many more bytes `changes` may hold.
     room_bytes: usize,
 }
 
@@ -153,8 +153,8 @@ impl Keyspace {
         }
     }
 
-    /// On the source: emits the next piece, or a piece of the changes, for the destination's log. It is complete once a
-    /// `RENAME` has little left to do.
+    /// On the source: emits the next piece of the large value, or of its later changes, for the destination's log. The
+    /// staging counts as complete once the `RENAME` itself can emit the rest.
     pub fn advance_staging(
         &mut self,
         staging: &Staging,
@@ -261,8 +261,8 @@ impl Keyspace {
             .any(|of| of.is_awaited && of.key.is_valid())
     }
 
-    /// A snapshot begins. It replaces the log and lacks the pieces, so the stagings are cancelled. It gets their keys, so that
-    /// a restart from it still tells the replicas to delete them. Returns their number.
+    /// Cancels incoming stagings when a snapshot begins, since it replaces the log that has their pieces. Their keys go
+    /// into the snapshot, so that a restart still deletes them on replicas. Returns their number.
     pub(super) fn cancel_incoming_stagings(&mut self, snapshot: &mut Effects) -> u64 {
         let Some(stagings) = &mut self.stagings else {
             return 0;
@@ -276,7 +276,7 @@ impl Keyspace {
         stagings.incoming.len() as u64
     }
 
-    /// All keys are gone or replaced.
+    /// Cancels all stagings, because all keys were removed or replaced.
     pub(super) fn cancel_all_stagings(&mut self) {
         if let Some(stagings) = self.stagings.take() {
             stagings.incoming.iter().for_each(|of| of.key.cancel());
@@ -289,7 +289,7 @@ impl Keyspace {
         incoming.any(|of| of.database != self.database)
     }
 
-    /// Keys are flushed, by their database and name, and such staging keys with them.
+    /// Cancels the stagings affected by a flush, which selects keys by database and name.
     pub(super) fn cancel_stagings_of_flushed(&mut self, is_flushed: impl Fn(u32, &[u8]) -> bool) {
         self.cancel_stagings_from(&is_flushed);
         if let Some(stagings) = &mut self.stagings {
@@ -300,7 +300,7 @@ impl Keyspace {
         }
     }
 
-    /// The keys of two databases that `selects` accepts are swapped, and such staging keys with them.
+    /// Cancels the stagings affected by a swap of the keys that `selects` accepts between two databases.
     pub(super) fn cancel_stagings_of_swapped(
         &mut self,
         pair: [u32; 2],
@@ -373,7 +373,7 @@ impl Outgoing {
     }
 
     fn keep_change(&mut self, effect: Args<'_>, piece_bytes: usize) {
-        // Another value takes the key's place, or none.
+        // These effects replace or remove the value that is being staged.
         if matches!(effect.at(0), b"DEL" | b"RENAME" | b"MOVE" | b"SET" | DERIVE) {
             return self.key.cancel();
         }
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_digits_reach_every_slot() {
+    fn the_suffix_of_a_staging_key_can_produce_every_slot() {
         let (mut is_reached, mut left) = ([false; SLOTS as usize], SLOTS);
         for number in 0..1_u32 << (4 * SLOT_DIGITS) {
             let digits: Vec<u8> = format!("{number:06x}").bytes().rev().collect();

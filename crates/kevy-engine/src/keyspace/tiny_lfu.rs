@@ -15,7 +15,7 @@ const HALF_LIFE_BITS: u32 = 10;
 const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
 /// An access counts from 1/16 for the largest keys to 3 for the smallest. So any key that is used enough reaches the highest count.
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
-/// Another keyspace's age may be so far ahead.
+/// How far another keyspace's age may be ahead of this one's.
 const AHEAD: i32 = 4 * HALF_LIFE;
 /// A half-life passes with this many ticks for each key. An eviction is one.
 const TICKS_PER_KEY: u64 = 16;
@@ -28,22 +28,22 @@ const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The lowest bit of a clock: the key has had a second access.
 const REUSED: u32 = 1;
-/// The history keeps an eighth of a half-life, which is this many bits of a clock less.
+/// How many low bits of a clock the history drops. That leaves a resolution of an eighth of a half-life.
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
 /// An evicted key that returns with less weight counts as new.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
 /// `OBJECT FREQ` shows a half-life as this many steps.
 const STEPS_PER_HALF_LIFE: i32 = 4;
 
-/// What a keyspace keeps beside the clocks.
+/// The state of `allkeys-tinylfu` in one keyspace, apart from the clocks of its keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TinyLfu {
     age: u32,
-    /// What has happened since the age last advanced.
+    /// The ticks of evictions and reuses since the age last advanced.
     ticks: u64,
-    /// Evictions that no reuse of a new key has been set against. Without any, new keys displace nothing and tell nothing.
+    /// Evictions not yet matched by the reuse of a new key. While there are none, reuses do not advance the age.
     displaced: usize,
-    /// Reuses of new keys. Each eviction forgets a part, so these are about those of the last half of a turnover.
+    /// A decaying count of reuses of new keys. It covers about the evictions of half of the cache.
     recent_reuses: f64,
     /// The number of evictions that `recent_reuses` covers.
     window: f64,
@@ -55,7 +55,7 @@ pub(super) struct TinyLfu {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
-    /// 0 if it is empty.
+    /// A few bits of the key's hash, or 0 for an empty slot.
     fingerprint: u8,
     stamp: u8,
 }
@@ -258,10 +258,10 @@ mod tests {
     }
 
     #[test]
-    fn a_reuse_ages_counts_more_while_most_new_keys_have_one() {
+    fn counts_age_faster_when_reuses_are_frequent_relative_to_evictions() {
         let mut tiny = TinyLfu::default();
         tiny.fit_history(1000);
-        // The ticks of the last reuse, when there is one for so many evictions.
+        // Returns the ticks that a reuse adds when there is one reuse per `evictions` evictions.
         let mut ticks = |evictions: u64| {
             for _ in 0..5000 / evictions {
                 (0..evictions).for_each(|_| tiny.remember(1, 0));

@@ -14,7 +14,7 @@ pub(crate) const HIDDEN: &[u8] = b"1";
 /// `HIDDEN` as a time.
 pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
 
-/// A value on its way into effects. Dropping this gives it up.
+/// A large value that is being emitted as effects, piece by piece. Dropping this cancels the transfer.
 #[derive(Debug)]
 pub struct Transfer {
     reader: Reader,
@@ -181,7 +181,7 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
 #[doc(hidden)]
 #[inline]
 pub fn is_full_piece(effects: Requests<'_>) -> bool {
-    /// The fewest and shortest elements that fill a piece take more.
+    /// A lower bound on the encoded size of a full piece.
     const LEAST_BYTES: usize = 1024;
     effects.bytes().len() >= LEAST_BYTES && is_hidden_piece(effects)
 }

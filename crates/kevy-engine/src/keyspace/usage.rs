@@ -22,9 +22,9 @@ pub struct Usage {
 
 #[derive(Debug)]
 pub(super) struct Shares {
-    /// One for each prefix, and a last one for the keys that match none.
+    /// The usage of each prefix, followed by that of the keys that match none.
     by_prefix: Vec<Usage>,
-    /// The sum over the foreign ones.
+    /// The total usage of the foreign prefixes.
     foreign: Usage,
     /// Bytes of own keys that are also left out of `own_usage`.
     exempt_bytes: usize,
@@ -151,7 +151,7 @@ impl Keyspace {
         stems.any(|stem| keys.contains(stem) == is_among && has_keys(stem))
     }
 
-    /// Books the changes so far. Those that follow are of the prefix `next`.
+    /// Charges the changes so far to the current prefix, and makes `next` the current one.
     #[inline(never)]
     pub(super) fn settle_shares(&mut self, next: usize) {
         let total = self.total_usage();
@@ -166,7 +166,7 @@ impl Keyspace {
         (shares.changing, shares.before) = (next, total);
     }
 
-    /// Other prefixes are foreign now. The shares are settled.
+    /// Recomputes the foreign total after the set of foreign prefixes has changed. All changes must have been charged.
     pub(super) fn add_up_foreign_shares(&mut self) {
         if let Some(shares) = &mut self.shares {
             let all = shares.by_prefix.iter().enumerate();
@@ -175,7 +175,7 @@ impl Keyspace {
         }
     }
 
-    /// Visits all keys: after the prefixes have changed, or a whole database has gone.
+    /// Recounts the usage of each prefix from all keys, after the prefixes have changed or a database was removed.
     pub(super) fn count_shares(&mut self) {
         let count = self.foreign.prefix_count();
         self.shares = (count > 0).then(|| {

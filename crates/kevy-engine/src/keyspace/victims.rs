@@ -10,7 +10,8 @@ use kevy_proto::time::Now;
 
 /// How many victims one sample yields.
 const VICTIMS: usize = 32;
-/// So many times `maxmemory-samples` keys are compared for each. A key in a run costs a fraction of a random one.
+/// For each victim, this multiple of `maxmemory-samples` keys is compared. Sampling adjacent keys is much cheaper than
+/// random ones.
 const SAMPLE_FACTOR: usize = 3;
 /// Victims of equal scores are at most this part of a sample, so that their sizes still decide.
 const TIED_PART: usize = 5;
@@ -28,7 +29,7 @@ const LOOKUP_COST: usize = 8;
 /// Keys to be evicted, the worst first. They are valid until the keyspace is used otherwise.
 #[derive(Debug)]
 pub struct Victims {
-    /// Database and hash.
+    /// The database and the hash of each victim.
     pub(super) keys: Vec<(u32, u64)>,
     pub(super) policy: Policy,
     cut: i64,
@@ -41,8 +42,8 @@ impl Victims {
         self.cut
     }
 
-    /// The eviction score that three times as many keys reach. Another keyspace whose victims reach
-    /// it may evict too, so that stores with similar keys evict side by side.
+    /// The lowest score among three times as many candidates as there are victims. Another keyspace whose victims reach
+    /// it may evict too, so similar stores evict in parallel.
     pub fn bar(&self) -> i64 {
         self.bar
     }
@@ -97,10 +98,11 @@ impl Keyspace {
         }
         let usual = self.eviction_samples.clamp(1, MOST_SAMPLES) as usize * SAMPLE_FACTOR;
         if self.tracker.tiny.is_some() {
-            // Keys that will not be used again stay until a sample meets them.
+            // The sample is doubled here, because a key that is never used again stays until it is sampled.
             usual * 2
         } else if policy.tracking() == AccessTracking::Lfu {
-            // A new key goes with the first sample that meets it. Larger samples leave a new hot set too little time to be counted.
+            // A new key is evicted as soon as it is sampled, so larger samples would leave new hot keys too little time
+            // to gain counts.
             (usual * 2 / 5).max(SAMPLE_FACTOR)
         } else {
             usual
@@ -128,7 +130,7 @@ impl Keyspace {
         if per_victim == 1 {
             crate::segmented::draw_to_front(&mut sample.candidates, VICTIMS, &mut rng);
         } else {
-            // Ties must not go by place: the newest key fills the gap of a victim, and would be the next.
+            // Break ties from a random start. The newest key moves into a victim's position, and would otherwise be evicted next.
             let first = rng.below(sample.candidates.len().max(1) as u64);
             sample.candidates.rotate_left(first as usize);
         }
@@ -137,14 +139,14 @@ impl Keyspace {
 }
 
 impl Sample<'_> {
-    /// Returns how many keys the candidates are the worst of.
+    /// Samples the candidates. Returns the number of keys that they were chosen from.
     fn draw(&mut self, per_victim: usize, rng: &mut Rng) -> usize {
         let (keys, expiring) = (self.keyspace.len(), self.keyspace.expires_len());
         if self.policy == Policy::VolatileTtl && self.eligible == expiring {
             self.take_deadlines(VICTIMS * SAMPLE_FACTOR, |_| true);
             return self.wanted;
         }
-        // The deadlines have no random access: all are passed, and some looked up.
+        // The deadline index has no random access, so sampling it costs a full pass plus a lookup for each candidate.
         let by_deadlines = expiring + self.wanted * LOOKUP_COST;
         if self.policy.wants_expiry() && by_deadlines < self.wanted * keys / self.eligible {
             let (salt, share) = (
@@ -173,7 +175,7 @@ impl Sample<'_> {
         }
     }
 
-    /// Takes the first `most` of each database whose lots are selected.
+    /// Takes up to `most` candidates from each database's deadline index, filtered by their pseudo-random number.
     fn take_deadlines(&mut self, most: usize, selects: impl Fn(u32) -> bool) {
         for (database, table, deadlines) in self.keyspace.tables() {
             let selected = deadlines.iter().filter(|record| selects(record.lot()));
@@ -210,7 +212,8 @@ impl Sample<'_> {
         });
     }
 
-    /// The score of the candidate at `index` among the first `among`. Those before it are worse then.
+    /// Partially sorts the first `among` candidates, so that those before `index` are better victims. Returns the score
+    /// at `index`.
     fn select(&mut self, index: usize, among: usize) -> i64 {
         let first = &mut self.candidates[..among];
         first

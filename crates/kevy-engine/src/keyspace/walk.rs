@@ -38,8 +38,7 @@ pub struct Cursor {
 impl Cursor {
     const PARTITION_BITS: u32 = 12;
 
-    /// The partition that a cursor given by a client asks for: the router's question. It may be one that does not exist;
-    /// then the scan is at its end.
+    /// The partition that a client's cursor refers to, for routing. If it does not exist, the scan is at its end.
     pub fn partition(external: u64) -> usize {
         usize::from(Self::from_external(external).partition)
     }
@@ -111,7 +110,7 @@ impl Keyspace {
         crate::segmented::position(self.table.hash(key))
     }
 
-    /// All entries, those included whose time has come. The order is the hash's but for entries close to each other.
+    /// All entries, those included that have expired. The order is the hash's but for entries close to each other.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.table.iter()
     }

@@ -214,7 +214,7 @@ mod tests {
         }
 
         #[test]
-        fn leading_bits_and_the_rest_make_the_number(number: u128, shift in 0_usize..200, low in 0_u32..2) {
+        fn a_number_splits_into_its_leading_bits_and_a_remainder(number: u128, shift in 0_usize..200, low in 0_u32..2) {
             prop_assume!(number != 0);
             let mut shifted = natural(number);
             shifted.shift_left(shift);

@@ -14,7 +14,7 @@ const POINTER_BYTES: usize = size_of::<*mut u8>();
 const ON_HEAP: u8 = 16;
 /// The marker of bytes whose length does not fit beside their address.
 const BOXED: u8 = u8::MAX;
-/// The least such length.
+/// The smallest length that needs the `BOXED` form.
 const BOXED_BYTES: usize = ((BOXED - ON_HEAP) as usize) << 8;
 
 /// A `Box<[u8]>` that takes `N + 1` bytes, needs no alignment, and holds up to `N` bytes in itself. `N` is 9 to 15.

@@ -19,7 +19,7 @@ pub struct Encoded {
 }
 
 impl Encoded {
-    /// The value of `entry`. Fields of hashes whose time has come at `fields_now_ms` (see
+    /// The value of `entry`. Fields of hashes that have expired at `fields_now_ms` (see
     /// [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) are left out; `None` if that leaves none.
     pub fn of(entry: &Entry, fields_now_ms: i64) -> Option<Self> {
         match entry {
@@ -151,10 +151,10 @@ fn hash(out: &mut Vec<u8>, hash: &Hash, now_ms: i64) -> Option<Kind> {
     })
 }
 
-/// Appends a field of a hash that is in no listpack. No field has an earlier deadline than `first`.
+/// Appends a field of a hash that is not encoded as a listpack. `first` is the earliest deadline of any field.
 pub(super) fn put_field(out: &mut Vec<u8>, field: &Field<'_>, kind: Kind, first: i64) {
     if kind == Kind::HashDeadlines {
-        // One more than the distance from the first; 0 says that there is no deadline.
+        // A deadline is stored as its distance from the earliest plus one, so that 0 can mean no deadline.
         put_length(out, field.deadline.map_or(0, |at| at.abs_diff(first) + 1));
     }
     put_string(out, field.name);
@@ -176,7 +176,7 @@ fn sorted_set(out: &mut Vec<u8>, set: &SortedSet) -> Kind {
         return Kind::SortedSetListpack;
     }
     put_length(out, set.len() as u64);
-    // The highest first, as Redis writes them.
+    // Members are written in descending order, as in Redis.
     for (member, score) in set.range(0..set.len(), true) {
         put_string(out, member);
         out.extend_from_slice(&score.to_le_bytes());

@@ -54,7 +54,7 @@ pub enum Kind {
     Stream3 = 21,
     /// [`Kind::HashDeadlines`] as the release candidates of Redis 7.4 wrote it.
     HashDeadlinesDraft = 22,
-    /// [`Kind::HashDeadlinesListpack`] as they wrote it.
+    /// [`Kind::HashDeadlinesListpack`] as the release candidates of Redis 7.4 wrote it.
     HashDeadlinesListpackDraft = 23,
     /// A hash whose fields have deadlines: these, names and values as strings (Redis 7.4).
     HashDeadlines = 24,
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_comes_back_from_its_byte() {
+    fn every_kind_round_trips_through_its_type_byte() {
         let known: alloc::vec::Vec<u8> = (0..=255)
             .filter(|&byte| Kind::from_byte(byte).is_some_and(|kind| kind.to_byte() == byte))
             .collect();

@@ -16,7 +16,7 @@ const END: u8 = 0xff;
 /// The element count which means that the elements must be counted.
 const UNCOUNTED: u16 = u16::MAX;
 
-/// The elements of `bytes`, all of which were looked at; `None` if they are no listpack.
+/// Validates a listpack and returns its elements, or `None` if it is malformed.
 pub(super) fn open(bytes: &[u8]) -> Option<Elements<'_>> {
     let (head, rest) = bytes.split_first_chunk::<4>()?;
     let (count, rest) = rest.split_first_chunk::<2>()?;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_of_the_frame_is_found() {
+    fn any_corruption_of_the_listpack_framing_is_detected() {
         let bytes = packed(&[b"a", b"1000", b"long enough to be a string"]);
         for at in (0..HEAD_BYTES).chain([bytes.len() - 1]) {
             let mut damaged = bytes.clone();

@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 pub(crate) struct Pieces {
     reader: Reader,
     kind: Kind,
-    /// Fields of a hash whose time has come by then are left out.
+    /// Fields of a hash that have expired by then are left out.
     now_ms: i64,
     /// No field has an earlier deadline.
     first_deadline: i64,

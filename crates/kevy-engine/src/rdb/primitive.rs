@@ -163,7 +163,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn every_length_comes_back() {
+    fn every_length_round_trips() {
         for length in [
             0,
             63,

@@ -19,7 +19,7 @@ use crate::value::stream::{Block, Entries, Group, Pending, StreamId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The number of entries read that says that nobody knows it.
+/// The entries-read value that means unknown.
 const UNKNOWN: u64 = u64::MAX;
 /// Bytes of an id in big endian order.
 const ID_BYTES: usize = 16;

@@ -1,4 +1,4 @@
-//! Values that come back, older kinds, and damage.
+//! Tests of round trips, older encodings and damaged input.
 
 use super::*;
 use crate::keyspace::{Encoding, Entry, Keyspace, Value};
@@ -171,7 +171,7 @@ fn every_type_round_trips() {
         if name != "grown" {
             assert_eq!(encoding(&other), encoding(&keyspace), "{name}");
         }
-        // Tables are in no order: only their size is the same.
+        // Hash tables are unordered, so only the payload sizes can be compared.
         assert_eq!(payload_of(&mut other).len(), payload.len(), "{name}");
         let deadlines = name.ends_with("deadlines");
         assert_eq!(payload[payload.len() - 10], if deadlines { 12 } else { 10 });
@@ -322,7 +322,7 @@ fn stream_payload() -> Vec<u8> {
 }
 
 #[test]
-fn a_damaged_stream_is_refused_or_sound() {
+fn a_damaged_stream_is_refused_or_loads_as_a_valid_one() {
     let good = stream_payload();
     for at in 0..good.len() {
         assert!(value(Kind::Stream2, &good[..at]).is_none(), "cut at {at}");

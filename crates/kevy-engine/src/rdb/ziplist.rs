@@ -20,7 +20,7 @@ const LONG_BEFORE: u8 = 0xfe;
 /// The entry count which means that the entries must be counted.
 const UNCOUNTED: u16 = u16::MAX;
 
-/// The entries of `bytes`, all of which were looked at; `None` if they are no ziplist.
+/// Validates a ziplist and returns its entries, or `None` if it is malformed.
 pub(super) fn open(bytes: &[u8]) -> Option<Entries<'_>> {
     let (total, rest) = bytes.split_first_chunk::<4>()?;
     let (tail, rest) = rest.split_first_chunk::<4>()?;
@@ -170,7 +170,7 @@ mod tests {
         for cut in 0..EXAMPLE.len() {
             assert!(open(&EXAMPLE[..cut]).is_none(), "cut at {cut}");
         }
-        // The frame, and the lengths that lead back.
+        // Corrupt each byte of the header and of the previous-entry lengths.
         for at in [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 14] {
             let mut damaged = Vec::from(EXAMPLE);
             damaged[at] ^= 0x01;

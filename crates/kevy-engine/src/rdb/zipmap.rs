@@ -7,10 +7,10 @@
 
 /// Ends a zipmap.
 const END: u8 = 0xff;
-/// A length of four bytes follows; as the number of pairs: nobody counted.
+/// As a length, this byte says that four length bytes follow. As the pair count, it means unknown.
 const LONG: u8 = 0xfe;
 
-/// The pairs of `bytes`, all of which were looked at; `None` if they are no zipmap.
+/// Validates a zipmap and returns its pairs, or `None` if it is malformed.
 pub(super) fn open(bytes: &[u8]) -> Option<Pairs<'_>> {
     let (&count, rest) = bytes.split_first()?;
     let pairs = Pairs { rest };

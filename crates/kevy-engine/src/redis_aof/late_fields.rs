@@ -46,7 +46,7 @@ struct Change {
 
 type Changes = BTreeMap<FieldId, Change>;
 
-/// The changes that wait.
+/// The deferred changes to field deadlines, which await the primary's confirmation.
 #[derive(Debug, Default)]
 pub struct LateFields {
     unconfirmed: Changes,
@@ -59,7 +59,7 @@ pub struct LateFields {
 /// What becomes of a request.
 #[derive(Debug)]
 pub enum Screened {
-    /// It is applied as it is.
+    /// The request is applied unchanged.
     Whole,
     /// It is applied as it is, although it may revive a field, because too many changes wait.
     Unchecked,
@@ -131,8 +131,8 @@ impl LateFields {
             return Screened::Whole;
         }
 
-        // One field was alive, or nothing would have been propagated, and then so was the one with the latest deadline. That says
-        // nothing if a field's true deadline is itself in question.
+        // The primary propagates a request only if some field was alive, so the one with the latest deadline was. This
+        // does not hold if a field's deadline is itself unconfirmed.
         let waiting_for = |late: &Self, name| late.change_of(&FieldId::new(database, key, name));
         let latest = fields.clone().map(|(name, held)| match held {
             Some(at) if waiting_for(self, name).is_none() => at,
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_whose_fields_must_have_been_alive_is_applied_whole() {
+    fn a_request_is_applied_at_once_if_none_of_its_fields_can_have_expired() {
         let mut follower = Follower::new();
         for line in [
             "HPERSIST h FIELDS 1 1",
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_that_may_have_expired_waits_however_long_ago_that_was() {
+    fn a_change_to_a_possibly_expired_field_is_deferred_until_confirmed() {
         let mut follower = Follower::new();
         assert_eq!(
             follower.receive("HPERSIST h FIELDS 3 1 9990 9999"),
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_see_the_deadline_that_waits() {
+    fn expiry_conditions_are_checked_against_the_deferred_deadline() {
         let mut follower = Follower::new();
         assert_eq!(
             follower.receive("HPEXPIREAT h 70000 XX FIELDS 3 1 50000 lasting"),
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_write_overtakes_the_change() {
+    fn a_later_write_cancels_a_deferred_change() {
         let mut follower = Follower::new();
         follower.receive("HPEXPIREAT h 70000 FIELDS 2 1 lasting");
         follower.set("h", "1", None);
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_stays_overtaken_when_the_old_deadline_comes_back() {
+    fn a_deferred_change_stays_cancelled_when_the_old_deadline_is_set_again() {
         let mut follower = Follower::new();
         follower.receive("HPERSIST h FIELDS 3 1 9990 50000");
         follower.set("h", "1", None);
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_does_not_count_for_a_hash_that_has_taken_the_name_since() {
+    fn a_pending_confirmation_is_dropped_when_the_hash_is_replaced() {
         let (mut follower, field) = (Follower::new(), FieldId::new(0, b"h", b"1"));
         for key in ["h", "moved"] {
             follower.receive(&alloc::format!("HPERSIST {key} FIELDS 2 1 50000"));
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denied_field_is_asked_for_again_where_its_hash_moves() {
+    fn a_denied_field_is_queried_again_after_its_hash_moves() {
         let mut follower = Follower::new();
         follower.receive("HPERSIST h FIELDS 2 1 50000");
         follower.late.deny(&FieldId::new(0, b"h", b"1"));

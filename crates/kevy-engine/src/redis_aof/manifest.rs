@@ -58,7 +58,7 @@ impl Manifest {
                     last_sequence = file.sequence;
                     manifest.increments.push(file.name);
                 }
-                // History: what the base holds already.
+                // History files are skipped, since the base already includes them.
                 'h' => {}
                 _ => return Err(fault("an unknown type of file")),
             }

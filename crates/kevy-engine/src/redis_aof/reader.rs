@@ -86,7 +86,8 @@ impl AofReader {
             start: 0,
             offset,
             decoder: Decoder::with_limits(Limits {
-                // What Redis has accepted once it reads again, whatever its settings are now.
+                // There is no practical limit, because Redis reloads whatever it once accepted, regardless of its
+                // current settings.
                 bulk_bytes: usize::MAX / 2,
                 arguments: usize::MAX / 2,
                 ..Limits::default()
@@ -258,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_come_in_order_with_their_places() {
+    fn requests_are_read_in_order_with_their_offsets() {
         let bytes = [&b"#TS:1700000000\r\n"[..], &file(&["SELECT 0", "SET k v"])].concat();
         let expected = ["116: SELECT 0", "139: SET k v"].map(String::from);
         for piece in [1, 5, 1000] {
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_request_is_the_tail() {
+    fn a_truncated_request_is_reported_as_an_incomplete_tail() {
         let bytes = file(&["SET k v"]);
         for end in 1..bytes.len() {
             let tail = Tail {

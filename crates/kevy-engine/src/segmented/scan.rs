@@ -85,7 +85,7 @@ pub(crate) fn spread_ranges(len: usize) -> impl Iterator<Item = Range<u64>> {
     })
 }
 
-/// Keeps the first `wanted` of `here` and those at the same position as the last of these; says what comes next.
+/// Truncates `here` to `wanted` entries, plus any that share the last one's position. Returns the position to continue from.
 fn cut<E>(here: &mut Vec<(u64, &E)>, wanted: usize, after: u64) -> u64 {
     let last = here[wanted.saturating_sub(1)].0;
     let keep = here.partition_point(|(position, _)| *position <= last);

@@ -242,7 +242,7 @@ impl<E: Keyed> Segment<E> {
         self.index[at] = tag(hash) | position as u16;
     }
 
-    /// Frees the slot `at`, and those removed before it if nothing stands behind them.
+    /// Frees the slot `at`. If that ends a probe sequence, the tombstones before it are freed too.
     fn unlink(&mut self, mut at: usize) {
         let mask = self.index.len() - 1;
         if self.index[(at + 1) & mask] != FREE {
@@ -296,7 +296,7 @@ fn home(hash: u64) -> usize {
     hash as usize
 }
 
-/// Seven more bits, in the place that a slot has for them.
+/// Seven further bits of the hash, shifted to their position in an index slot.
 #[inline]
 fn tag(hash: u64) -> u16 {
     (hash >> 16) as u16 & !POSITION_MASK
@@ -307,7 +307,7 @@ fn tag(hash: u64) -> u16 {
 pub(crate) struct Fingerprint {
     /// The first [`Fingerprint::HIGH_BITS`] bits. They name one segment in a table of up to 60 million entries.
     pub(crate) high: u32,
-    /// The tag and the home.
+    /// The hash bits that give the slot's tag and the first slot to probe.
     pub(crate) low: u16,
 }
 
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_and_go_also_beyond_what_the_index_holds() {
+    fn inserts_and_removals_work_beyond_the_capacity_of_the_index() {
         let mut rng = Rng::from_seed(3);
         for most in [4, 20, 300, 447, 900, 1500] {
             let mut filled = Filled::new();

@@ -12,10 +12,11 @@ use alloc::boxed::Box;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-/// What an element counts for at least: the work for many short ones is in their number.
+/// The least size charged for an element, since the work for short elements depends on their number.
 pub(super) const LEAST_ELEMENT_BYTES: usize = 256;
 
-/// Whom a capture is for. Once this is dropped, the capture ends at the next change of its collection, wherever that is by then.
+/// The handle of a snapshot or transfer that reads a large value. Once it is dropped, the capture ends at the value's
+/// next change.
 #[derive(Debug)]
 pub(crate) struct Reader {
     /// The key that the pieces name.
@@ -38,7 +39,8 @@ impl Reader {
 
 /// A value in its large form.
 pub(crate) trait Capturable {
-    /// Begins to capture it as it is now. Its pieces are to stand behind what this emits to `first`, and before `last`.
+    /// Begins to capture the value as it is now. The effects emitted to `first` must precede its pieces, and those to
+    /// `last` follow them.
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
 
     /// Emits about `bytes` more of what it held. The last piece ends the capture; `None` if there is none.
@@ -50,7 +52,7 @@ pub(crate) trait Capturable {
 
 /// A [`Capture`] of whichever type of collection.
 pub(crate) trait AnyCapture {
-    /// Emits what changes have replaced, if that need not wait for its turn.
+    /// Emits the old contents of changed elements, if their order does not matter.
     fn emit_replaced(&mut self, reader: &Reader, effects: &mut Effects);
 
     /// Gives the capture up.
@@ -112,7 +114,7 @@ impl<T: CaptureState> Capture<T> {
         states.0.push((Arc::downgrade(&reader.key), state));
     }
 
-    /// The states that have to hear of a change.
+    /// The capture states that must be told of a change.
     #[inline]
     pub(super) fn all(&mut self) -> impl DoubleEndedIterator<Item = &mut T> {
         if self.0.is_some() {
@@ -126,7 +128,7 @@ impl<T: CaptureState> Capture<T> {
         self.all().next().is_some()
     }
 
-    /// Offers what was removed to all states. Only a second one needs a copy.
+    /// Offers removed data to all captures. It is copied only if more than one needs it.
     #[inline]
     pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
         let mut states = self.all();

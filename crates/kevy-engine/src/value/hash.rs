@@ -147,7 +147,7 @@ impl Hash {
         }
     }
 
-    /// Removes the field called `name`; says whether it was there. One whose time has come is left as it is.
+    /// Removes the field called `name`; says whether it was there. One that have expired is left as it is.
     pub fn remove(&mut self, name: &[u8], now_ms: i64) -> bool {
         if self.has_due(now_ms) && self.get(name, now_ms).is_none() {
             return false;
@@ -175,7 +175,7 @@ impl Hash {
         };
     }
 
-    /// Removes up to `budget` fields whose time has come; returns their names.
+    /// Removes up to `budget` fields that have expired; returns their names.
     pub fn remove_due(&mut self, now_ms: i64, budget: usize) -> Vec<Vec<u8>> {
         match &mut self.0 {
             Form::Packed(packed) => packed.remove_due(now_ms, budget),

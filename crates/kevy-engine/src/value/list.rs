@@ -39,7 +39,7 @@ pub enum End {
 /// A list.
 #[derive(Debug)]
 pub struct List {
-    /// One word, because a list has an allocation to itself.
+    /// The contents are one pointer wide, to keep the list's own allocation small.
     form: Thin<Pieces>,
 }
 
@@ -211,8 +211,7 @@ impl List {
         true
     }
 
-    /// Adds `element` at the side of `pivot` that is nearer to `side`, by the first `pivot` there is; says whether there is
-    /// one.
+    /// Inserts `element` next to the first occurrence of `pivot`, towards `side`. Returns whether the pivot was found.
     pub fn insert(
         &mut self,
         side: End,
@@ -375,7 +374,7 @@ impl List {
             .map_or((0, index), |chunks| chunks.locate(index))
     }
 
-    /// Becomes large if `more` may not fit: by Redis's estimate, which adds up bare lengths.
+    /// Converts to the large encoding if `more` might not fit. As in Redis, the estimate adds up the raw lengths.
     fn grow<'a>(&mut self, more: impl Iterator<Item = &'a [u8]>, limit: Limit) {
         let Pieces::Small(packed) = self.pieces_mut() else {
             return;

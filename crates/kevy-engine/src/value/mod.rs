@@ -59,8 +59,7 @@ pub trait Collection: Sized {
     /// Bytes it holds on the heap, an estimate in constant time.
     fn heap_bytes(&self) -> usize;
 
-    /// The earliest deadline of a part of it (a field of a hash), in Unix milliseconds; in constant time but for small
-    /// collections.
+    /// The earliest deadline of a hash field, in Unix milliseconds. This takes constant time, except for small collections.
     fn next_deadline(&self) -> Option<i64> {
         None
     }

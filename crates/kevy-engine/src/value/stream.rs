@@ -129,7 +129,7 @@ impl Stream {
         groups.any(|(_, group)| id > group.last_id || group.pending(id).is_some())
     }
 
-    /// Lets `ids` pend in no group any more; shows each group in which some did, and which.
+    /// Removes `ids` from the pending entries of all groups, and reports each affected group with its removed ids.
     pub(crate) fn release_everywhere(
         &mut self,
         ids: &[StreamId],

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// What a capture keeps at least for a change. Each piece but the last has whole blocks.
+/// The unit in which a capture saves changed bytes. Every piece but the last consists of whole blocks.
 pub(crate) const BLOCK_BYTES: usize = 128;
 /// Bytes are cheap to copy, and each piece may cost a round trip. So however little is asked for, a
 /// piece is this part of its string, up to this many bytes.
@@ -124,7 +124,7 @@ impl Capturable for LongString {
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, _: &mut Effects) {
         let (length, mut digits) = (self.bytes.len(), itoa::Buffer::new());
         first.emit(&[b"SET", reader.key(), b""]);
-        // This changes nothing. It tells whoever replays it how much room to make.
+        // This effect changes no data. It lets a replay allocate the whole string at once.
         first.emit(&[
             b"SETRANGE",
             reader.key(),
@@ -146,6 +146,7 @@ impl Capturable for LongString {
         let (start, length) = (left.start, bytes.max(least_bytes).min(left.len()));
         let end = (start + length.next_multiple_of(BLOCK_BYTES)).min(left.end);
         let mut piece = Cow::Borrowed(&self.bytes[start..end]);
+        // Blocks that have changed since the capture began are overlaid with their saved contents.
         while let Some(block) = saved.first_entry().filter(|block| *block.key() < end) {
             let (offset, old) = block.remove_entry();
             let length = BLOCK_BYTES.min(end - offset);

@@ -88,7 +88,7 @@ fn transfers_have_the_same_digest_if_and_only_if_their_values_are_equal() {
 }
 
 #[test]
-fn a_staged_rename_gives_a_log_the_changed_value_and_shows_no_part_of_it() {
+fn a_staged_rename_logs_concurrent_changes_and_never_exposes_a_partial_value() {
     let mut completed = 0;
     for (seed, kind) in (0..40).zip(TYPES.iter().cycle()) {
         let mut rng = Rng::from_seed(seed);
@@ -142,7 +142,7 @@ fn a_staged_rename_gives_a_log_the_changed_value_and_shows_no_part_of_it() {
 }
 
 #[test]
-fn only_a_piece_behind_the_first_changes_nothing_for_readers() {
+fn only_continuation_pieces_of_a_staged_value_are_classified_as_hidden() {
     let is_hidden = |lines: &[&str]| {
         let mut effects = Effects::on();
         for line in lines {
@@ -188,7 +188,7 @@ fn a_snapshot_waits_only_for_the_stagings_before_it() {
 }
 
 #[test]
-fn a_step_of_a_snapshot_is_short_whatever_a_borrower_does_to_the_value() {
+fn a_snapshot_step_stays_short_when_another_store_borrows_the_value() {
     for line in ["LPOP a", "LTRIM a 1 0", "DEL a", "SET a v", "RENAME b a"] {
         let (mut owner, mut borrower) = (Keyspace::new(1), Keyspace::new(2));
         fill(&mut owner, "list", "a", 8000);
@@ -238,7 +238,7 @@ fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
     }
     assert!(addresses.len() == 8 && addresses.iter().all(|of| *of == addresses[0]));
     assert!(state(&copy) == state(&keyspace) && state(&limited) == state(&keyspace));
-    // For a client the announcement stays the no-op that it is in Redis.
+    // From a client, the request that reserves a string's length must remain a no-op, as in Redis.
     run(&mut keyspace, "SET empty ");
     let before = keyspace.used_bytes();
     run(&mut keyspace, "SETRANGE empty 1000000 ");
@@ -246,7 +246,7 @@ fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
 }
 
 #[test]
-fn a_staged_move_gives_a_log_the_changed_value_in_the_other_database() {
+fn a_staged_move_logs_concurrent_changes_into_the_target_database() {
     for (seed, kind) in (0..).zip(TYPES) {
         let (mut keyspace, mut rng) =
             (keyspace_of_every_type(seed, ELEMENTS), Rng::from_seed(seed));

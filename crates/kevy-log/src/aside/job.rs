@@ -25,7 +25,7 @@ pub struct AsideJob {
     retry_at: Option<Instant>,
 }
 
-/// The disk as the work sees it.
+/// The `Disk` that the job uses. It passes each operation to the host.
 #[derive(Clone, Default)]
 struct Relay(Rc<RefCell<Exchange>>);
 

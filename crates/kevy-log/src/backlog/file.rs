@@ -22,7 +22,8 @@ pub(crate) const READ: DiskAction = DiskAction::Read {
 };
 
 impl Index {
-    /// The text for `snapshot`, which is of `state`. None if the backlog begins behind it.
+    /// Encodes the index for `snapshot`, whose replication position is `state`. Returns `None` if the backlog begins
+    /// after the snapshot.
     pub(crate) fn encode(&self, snapshot: SnapshotFile, state: &Position) -> Option<String> {
         let is_before = |point: &&SeekPoint| point.position < snapshot.position;
         let (first, _) = self.segment_at(self.points.front().filter(is_before)?.position)?;
@@ -57,6 +58,7 @@ impl Index {
             .is_sorted_by(|a, b| a.number.checked_add(1) == Some(b.number) && a.start <= b.start)
             && (points.iter()).is_sorted_by(|a, b| a.position < b.position && a.offset <= b.offset);
         let last = segments.back()?;
+        // The index must end exactly at this snapshot, and its seek points must lie within its segments.
         let fits = (last.number, last.start) == (snapshot.number, snapshot.position)
             && segments.front()?.start <= points.front()?.position
             && points.back()?.position < snapshot.position;

@@ -29,7 +29,7 @@ pub(crate) struct Index {
     pub(crate) limit_bytes: Option<u64>,
     /// The state at the end of the log, if its history is known.
     state: Option<Position>,
-    /// In order. Invariant: empty without a `state`.
+    /// The seek points in log order. Invariant: empty while `state` is `None`.
     points: VecDeque<SeekPoint>,
     /// The segments on disk, superseded or not, with consecutive numbers.
     segments: VecDeque<Segment>,

@@ -17,10 +17,10 @@ use std::sync::Arc;
 pub struct BacklogReader {
     /// The next frame to decode.
     next: SeekPoint,
-    /// What has been read from there on.
+    /// The bytes read from `next` on and not decoded yet.
     bytes: BytesMut,
     joiner: Joiner,
-    /// The note of the next entry.
+    /// The scope positions that the preceding note gives for the next entry.
     records: Vec<(Shape, Position)>,
     /// The file and the length of the last read.
     asked: (Arc<str>, usize),
@@ -50,7 +50,7 @@ impl BacklogReader {
         let position = self.unread();
         let (segment, end) = index.segment_at(position)?;
         if position == segment.start {
-            // A crash may have taken the entry of the last note.
+            // Drop a pending note, because a crash may have lost the entry that it describes.
             self.records.clear();
         }
         self.end = end.unwrap_or(journal.written());
@@ -81,7 +81,7 @@ impl BacklogReader {
         self.handle_noted(result, |offset, _, entry| take(offset, entry))
     }
 
-    /// The same, with the records that each entry holds.
+    /// As [`BacklogReader::handle`], but also passes the scope positions of each entry.
     ///
     /// # Errors
     /// As for [`BacklogReader::handle`].
@@ -148,7 +148,7 @@ impl BacklogReader {
         Ok(())
     }
 
-    /// The entry of the stream that an entry of the log is, or completes.
+    /// The stream payload of a log entry, or of the split entry that it completes.
     fn payload_of(&mut self, entry: &Entry<'_>) -> Result<Option<Bytes>, &'static str> {
         match entry {
             Entry::Effects(requests) => {

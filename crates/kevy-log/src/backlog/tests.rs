@@ -175,7 +175,7 @@ fn an_entry_of_several_frames_is_read_whole() {
 }
 
 #[test]
-fn a_position_that_does_not_continue_the_count_ends_the_backlog() {
+fn a_jump_in_the_replication_position_restarts_the_backlog() {
     let jumps = [
         vec![position(2, 40)],
         vec![position(1, 50)],
@@ -231,7 +231,7 @@ fn a_segment_is_removed_once_the_limit_and_the_reserve_have_passed_it() {
 }
 
 #[test]
-fn superseded_segments_give_way_before_a_full_disk_refuses_writes() {
+fn superseded_segments_are_deleted_before_a_full_disk_refuses_writes() {
     let mut node = Node::with_superseded_segment();
     let full = DiskFault::from(io::Error::from(io::ErrorKind::StorageFull));
     node.append(&entry(41));
@@ -301,7 +301,7 @@ fn a_kill_at_any_step_of_a_snapshot_keeps_the_backlog() {
 }
 
 #[test]
-fn a_rollback_leaves_no_entry_of_the_new_copy() {
+fn a_rollback_removes_the_entries_of_the_unfinished_sync_from_the_backlog() {
     let mut node = Node::with_superseded_segment();
     let checkpoint = Checkpoint(vec![node.journal.pin()]);
     node.journal.write_checkpoint(&checkpoint);

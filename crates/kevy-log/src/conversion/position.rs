@@ -26,7 +26,7 @@ fn add_up(shards: &[Position]) -> Option<Position> {
         .map(|shard| &shard.history)
         .filter(|history| shards.iter().all(|shard| leads_through(history, shard)))
         .max_by_key(|history| (history.tip().map(|tip| tip.epoch), history.branches().len()))?;
-    // A shard that lacks a branch wrote nothing in it, so there the branch starts where the next one does.
+    // A shard that lacks a branch wrote nothing in it, so on that shard the branch starts where the next one does.
     let mut starts: Vec<u64> = shards.iter().map(|shard| shard.offset).collect();
     let mut branches = Vec::new();
     for branch in newest.branches().iter().rev() {
@@ -79,7 +79,7 @@ fn name_of_state(shards: &[Position]) -> HistoryId {
     const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = (1 << 88) + 0x13b;
     let bytes = shards.iter().flat_map(|Position { history, offset }| {
-        // Keys that came from elsewhere have no entry. The first branch names them.
+        // Imported keys have no entry, so the first branch identifies them.
         let first = history.branches().first().filter(|_| *offset > 0);
         let branch = history.branch_of_entry(*offset).or(first);
         let id = branch.map_or(0, |branch| branch.id.0);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_and_starts_are_added_up() {
+    fn merging_positions_sums_their_offsets_and_branch_starts() {
         let both = merged([at(9, &[(1, 0), (2, 5)]), at(4, &[(1, 0), (2, 3)])]);
         assert_eq!(outline(&both), (13, vec![(1, 0), (2, 8), (2, 13)]));
         let one_behind = merged([at(2, &[(1, 0), (2, 3)]), at(9, &[(1, 0), (2, 5)])]);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equal_states_share_their_last_branch() {
+    fn merged_positions_share_a_branch_id_only_if_their_states_are_equal() {
         let name = |shards| merged(shards).history.tip().map(|tip| tip.id);
         let state = name([at(5, &[(1, 0)]), at(3, &[(1, 0)])]);
         assert_eq!(
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn doubtful_missing_and_empty_positions_stay_so() {
+    fn merging_preserves_doubtful_missing_and_empty_positions() {
         let (known, doubtful) = (at(5, &[(1, 0)]), Position::doubtful());
         assert_eq!(merged([known.clone(), doubtful.clone()]), doubtful);
         assert_eq!(merged([known.clone(), at(5, &[(2, 0)])]), doubtful);

@@ -168,7 +168,7 @@ fn a_kill_at_any_step_loses_neither_data_nor_the_position() {
 }
 
 #[test]
-fn the_files_that_are_kept_make_up_the_old_directory() {
+fn the_files_kept_by_a_conversion_restore_the_old_directory() {
     let (_, old) = running();
     let mut disk = old.clone();
     start(&mut disk, 2);
@@ -190,7 +190,7 @@ fn a_crash_before_or_after_the_conversion_is_no_clean_shutdown() {
 }
 
 #[test]
-fn an_interrupted_resync_is_converted_as_its_checkpoint() {
+fn conversion_after_an_interrupted_resync_keeps_the_data_from_before_the_resync() {
     let (mut journals, mut disk) = running();
     let checkpoint = Checkpoint(journals.iter_mut().map(Journal::pin).collect());
     journals[0].write_checkpoint(&checkpoint);

@@ -10,9 +10,9 @@ use kevy_proto::log::{
     FileKind, SEGMENT_HEADER_BYTES, SegmentHeader, push_dropped, push_earlier_runs_settled,
 };
 
-/// The segment of the run that decided.
+/// The segment written by the run that decided on the rollback.
 const DECIDED: u64 = 5;
-/// Where its first frame has its entries.
+/// The offset of the entries in that segment's first frame.
 const FIRST_ENTRY: usize = SEGMENT_HEADER_BYTES + 32;
 
 /// The sample, and behind it on both shards a run that found its transaction torn.
@@ -61,7 +61,7 @@ fn rolled_back_transactions_stay_rolled_back_after_a_repair() {
     let whole = load(&decided()).expect("it is whole");
     assert!(whole.contains("0:later") && whole.contains("1:later"));
     assert!(!whole.contains("0:part") && !whole.contains("1:part"));
-    // The first frame of the run that decided; the header of its segment; the segment before.
+    // Damage the first frame of the run that rolled back, then its segment header, then the previous segment.
     for (number, at) in [(DECIDED, FIRST_ENTRY), (DECIDED, 3), (4, FIRST_ENTRY)] {
         let mut disk = decided();
         flip(&mut disk, 0, number, at);

@@ -112,7 +112,7 @@ fn inspection_counts_frames_and_entries_of_an_intact_directory() {
             )
         })
         .collect();
-    // The snapshot: its first entry, what is settled, a key, its last entry.
+    // The snapshot has four entries: its first, the settled transactions, a key, and its last.
     let expected = [
         (FileKind::Snapshot, 3, 1, 4, Some(1)),
         (FileKind::Log, 3, 3, 4, None),
@@ -128,12 +128,12 @@ fn inspection_counts_frames_and_entries_of_an_intact_directory() {
 }
 
 #[test]
-fn every_flipped_bit_of_what_was_durable_is_damage_and_can_be_cut() {
+fn a_flipped_bit_in_synced_data_is_reported_as_damage_and_can_be_repaired() {
     let Sample { disk, starts } = sample();
     for (file, number) in [(first(), 3), (last(), 4)] {
         let starts = &starts[number as usize - 3];
         let length = disk.files[&file].len();
-        // Nobody knows whether the last frame of the last segment was durable; the padding of headers says nothing.
+        // The last frame of the last segment is excluded, since it may not have been durable. So is the padding of headers.
         let end = if number == 4 { starts[2] } else { length };
         for byte in (0..48).chain(SEGMENT_HEADER_BYTES..end) {
             let mut damaged = disk.clone();
@@ -170,7 +170,7 @@ fn check_torn(disk: &MemoryDisk, offset: usize, expected: &BTreeSet<String>) {
 }
 
 #[test]
-fn the_log_may_end_at_every_byte_of_its_last_two_frames() {
+fn truncation_anywhere_in_the_last_two_frames_is_tolerated() {
     let Sample { disk, starts } = sample();
     for length in starts[1][1]..disk.files[&last()].len() {
         let mut torn = disk.clone();
@@ -212,7 +212,7 @@ fn inserted_or_missing_bytes_are_detected() {
         let mut grown = disk.clone();
         let content = grown.files.get_mut(&file).unwrap();
         content.splice(at..at, *b"8 bytes!");
-        // In the last segment nothing behind the fault is where it says it is: nobody can tell it from a torn tail.
+        // In the last segment all frames after the fault are misplaced, which looks the same as a torn tail.
         if number == 3 {
             check_damage(&grown, number, 1, "grown");
         } else {
@@ -244,7 +244,7 @@ fn missing_segments_are_named_and_what_is_before_them_stays() {
 }
 
 #[test]
-fn another_shards_file_is_not_taken_for_ones_own() {
+fn a_file_of_another_shard_is_rejected() {
     for kind in ["log", "snapshot"] {
         let Sample { mut disk, .. } = sample();
         let from = format!("1.shard-1.3.{kind}");
@@ -305,7 +305,7 @@ fn check_snapshot(disk: &MemoryDisk, name: &str) {
 }
 
 #[test]
-fn what_a_newer_version_wrote_is_not_cut() {
+fn repair_does_not_truncate_files_of_a_newer_version() {
     let Sample { mut disk, .. } = sample();
     let content = disk.files.get_mut(&last()).unwrap();
     content[8] = 99;
@@ -319,7 +319,7 @@ fn what_a_newer_version_wrote_is_not_cut() {
 }
 
 #[test]
-fn a_repair_says_what_is_lost_and_keeps_it() {
+fn a_repair_reports_what_it_removes_and_keeps_a_copy() {
     let Sample { mut disk, starts } = sample();
     let at = starts[0][1];
     disk.files.get_mut(&first()).unwrap()[at + 40] ^= 1;
@@ -347,7 +347,7 @@ fn a_repair_says_what_is_lost_and_keeps_it() {
 }
 
 #[test]
-fn a_repair_may_be_cut_short_anywhere() {
+fn a_repair_can_be_interrupted_at_any_step() {
     let Sample { disk, starts } = sample();
     for (file, byte, number, frame) in [
         (first(), starts[0][1], 3, 1),

@@ -180,7 +180,7 @@ impl Logs {
         loader
     }
 
-    /// A start in which the first `count` shards get to log the ends.
+    /// Simulates a start in which only the first `count` shards log where the logs ended.
     fn restart(&mut self, count: u16) {
         let surveys = [0, 1, 2].map(|shard| self.surveyed(shard).survey().clone());
         let ends: Option<Ends> = crate::survey::short_ends(&surveys);
@@ -229,7 +229,7 @@ impl Logs {
 }
 
 #[test]
-fn only_writes_behind_an_unmet_prerequisite_are_rolled_back() {
+fn only_writes_that_depend_on_a_lost_write_are_rolled_back() {
     let mut logs = Logs::new();
     logs.write(0, "a");
     logs.write(1, "b");
@@ -239,7 +239,7 @@ fn only_writes_behind_an_unmet_prerequisite_are_rolled_back() {
 }
 
 #[test]
-fn a_part_behind_an_unmet_prerequisite_takes_its_group_along() {
+fn a_transaction_is_rolled_back_whole_if_one_part_depends_on_a_lost_write() {
     let mut logs = Logs::new();
     logs.write_after_lost(0);
     logs.group([1, 2], "g", false);
@@ -274,7 +274,7 @@ fn a_log_that_shrinks_during_recovery_rolls_back_more() {
 }
 
 #[test]
-fn replication_offsets_in_a_snapshot_are_no_prerequisites() {
+fn replication_offsets_in_a_snapshot_cause_no_rollback() {
     let mut logs = Logs::new();
     logs.snapshot(1, "a");
     logs.group([1, 2], "g", false);
@@ -335,7 +335,7 @@ fn a_damaged_log_is_cut_earlier_if_it_needs_what_another_has_lost() {
 }
 
 #[test]
-fn a_repair_follows_settled_groups_from_log_to_log() {
+fn a_repair_rolls_back_dependent_transactions_across_logs() {
     for is_isolated in [false, true] {
         let mut logs = Logs::new();
         logs.group([0, 2], "a", is_isolated);
@@ -351,7 +351,7 @@ fn a_repair_follows_settled_groups_from_log_to_log() {
 }
 
 #[test]
-fn a_snapshot_beyond_the_cut_keeps_the_other_logs_for_good() {
+fn a_repair_keeps_the_other_logs_if_a_snapshot_is_newer_than_the_damage() {
     let mut logs = Logs::new();
     logs.write(0, &"damaged".repeat(100));
     logs.damage(0);
@@ -368,7 +368,7 @@ fn a_snapshot_beyond_the_cut_keeps_the_other_logs_for_good() {
 }
 
 #[test]
-fn half_a_group_in_a_snapshot_is_reported_and_rolls_nothing_back() {
+fn half_a_transaction_in_a_snapshot_is_reported_and_rolls_nothing_back() {
     let mut logs = Logs::new();
     logs.frame(2, |out| out.extend(entries_of(&["a".into()])));
     logs.group([0, 1], "g", false);
@@ -378,7 +378,7 @@ fn half_a_group_in_a_snapshot_is_reported_and_rolls_nothing_back() {
 }
 
 #[test]
-fn a_log_without_its_settled_parts_is_damaged_until_it_is_repaired() {
+fn a_log_that_lacks_parts_of_settled_transactions_is_damaged_until_repaired() {
     for later_groups in 2..5 {
         let mut logs = Logs::new();
         logs.group([0, 1], "a", false);

@@ -38,7 +38,7 @@ pub struct Lanes<N = ()> {
 struct Lane<N> {
     /// The records and notes of the two live epochs, indexed by parity.
     epochs: [(Records, N); 2],
-    /// Its bit in `listed` is set.
+    /// Whether this lane's bit in `listed` is set.
     is_listed: bool,
 }
 
@@ -46,7 +46,7 @@ struct Lane<N> {
 #[derive(Debug, Default)]
 pub struct Closed {
     epoch: u64,
-    /// The first `used` of them have records, and the others are empty.
+    /// Buffers for the stores' commits. The first `used` have records, and the others are empty.
     stores: Vec<Records>,
     used: usize,
 }
@@ -173,7 +173,7 @@ impl<N: Default> Lanes<N> {
 
     #[inline]
     fn lock(&self, store: usize) -> MutexGuard<'_, Lane<N>> {
-        // A panic ends the process, or poisons the whole embedded store.
+        // Poisoning is ignored, because a panic ends the process or poisons the whole embedded store.
         let lane = self.by_store[store].lock();
         lane.unwrap_or_else(PoisonError::into_inner)
     }
@@ -195,9 +195,9 @@ impl Closed {
         self.stores[..self.used].iter().map(Records::requests)
     }
 
-    /// At least the length of its entry.
+    /// An upper bound on the length of the epoch's log entry.
     pub fn entry_bytes(&self) -> usize {
-        /// The kind of an entry, and the longest count.
+        /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
         HEAD_BYTES + self.stores().map(|of| of.bytes().len()).sum::<usize>()
     }

@@ -26,7 +26,7 @@ pub struct Records {
 struct Mark {
     /// Barriers that share a store are numbered in their order.
     number: u64,
-    /// The place of its effect. It is empty if only another store has the effect.
+    /// The byte range of the barrier's effect. It is empty if only another store has the effect.
     start: usize,
     end: usize,
 }
@@ -155,7 +155,7 @@ impl Records {
 
     #[cold]
     fn push_merged(stores: &[Self], mut count: u64, out: &mut BytesMut) {
-        // Each slice is sorted by the barrier that ends it, and the effect of a barrier follows all that it ends.
+        // Each slice of effects is sorted by the barrier that ends it. The barrier's own effect comes after all of those slices.
         let mut slices: Vec<((u64, bool), &[u8])> = Vec::new();
         for store in stores {
             let (bytes, mut at) = (store.requests().bytes(), 0);

@@ -33,12 +33,12 @@ fn entry(stores: &[Records]) -> String {
 }
 
 #[test]
-fn stores_without_barriers_follow_each_other() {
+fn commits_without_barriers_are_concatenated_in_store_order() {
     assert_eq!(entry(&["a b", "", "c"].map(records)), "a b c");
 }
 
 #[test]
-fn a_barrier_of_every_store_is_logged_once_between_its_neighbours() {
+fn an_effect_on_all_stores_is_logged_once_between_earlier_and_later_commits() {
     assert_eq!(
         entry(&["a 0:F b", "0:F", "c 0:F d"].map(records)),
         "a c F b d"
@@ -47,7 +47,7 @@ fn a_barrier_of_every_store_is_logged_once_between_its_neighbours() {
 }
 
 #[test]
-fn a_mark_orders_a_lender_around_the_effect_of_another_store() {
+fn a_barrier_orders_the_commits_of_one_store_around_an_effect_of_another() {
     let stores = ["a 1:S b", "c 0: d 1: e", "f 0:R g"].map(records);
     assert_eq!(entry(&stores), "c f R a d S b e g");
     assert!(!records("0:").is_empty());
@@ -66,7 +66,7 @@ fn appended_units_keep_the_places_and_the_order_of_their_barriers() {
 }
 
 #[test]
-fn a_long_buffer_is_handed_on_only_while_it_is_alone() {
+fn a_long_buffer_is_taken_without_copying_only_if_the_lane_holds_nothing_else() {
     let lane_with_long = |before| {
         let (mut effects, mut unit, mut lane) = (Effects::on(), records(""), records(before));
         effects.emit(&[b"L", &vec![0; 100_000]]);

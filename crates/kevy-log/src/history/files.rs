@@ -11,27 +11,27 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::{FileKind, SegmentHeader};
 use std::{fmt, io};
 
-/// A file goes through these in order.
+/// The stages of a log file's life, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Form {
-    /// The journal or the backlog needs it.
+    /// The journal or the backlog still needs the file.
     Live,
-    /// Only the history does.
+    /// Only the history for point-in-time recovery needs the file.
     Kept,
-    /// The same as one Zstandard frame. Snapshots are compressed within, and never get here.
+    /// As `Kept`, but compressed as one Zstandard frame. Snapshots are compressed internally, and never reach this stage.
     Compressed,
 }
 
 /// The name of a snapshot or a segment. Names sort in the order in which the files are replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
-    /// That of the layout.
+    /// The generation of the directory's layout.
     pub generation: u64,
-    /// That of the snapshot or the segment.
+    /// The number of the snapshot or the segment.
     pub number: u64,
-    /// Which of the two it is.
+    /// Whether the file is a segment. Otherwise it is a snapshot.
     pub is_segment: bool,
-    /// What its suffix says.
+    /// The file's stage, which its suffix shows.
     pub form: Form,
 }
 
@@ -102,11 +102,11 @@ pub fn is_kept(name: &str) -> bool {
 /// The snapshots and segments of a data directory, or of a [track](super::Track).
 #[derive(Clone, Debug)]
 pub struct Listing {
-    /// In order, each in one form.
+    /// The files in replay order, each under only one of its names.
     pub names: Vec<Name>,
     /// The first segment begins without keys.
     pub(super) begins_empty: bool,
-    /// Nothing was logged up to this time that lies behind this position.
+    /// A time and a log position: everything logged up to that time lies before the position.
     pub(super) complete_until: (u64, u64),
 }
 
@@ -129,7 +129,7 @@ impl Listing {
             }
             live = Some((layout, read_manifest(disk, layout, ShardId(0)).await?));
         }
-        // One listing can miss a file that is renamed meanwhile.
+        // List twice, because one listing can miss a file that is being renamed.
         let mut all = [list(disk).await?, list(disk).await?].concat();
         // The files of the manifest count even if they are missing, or the log would seem to end earlier.
         all.extend(
@@ -156,17 +156,18 @@ impl Listing {
         })
     }
 
-    /// Nothing is known of the time behind the last frame, as in a copy that was set aside.
+    /// Treats the history as ending at its last frame, as for a copy that was set aside.
     pub fn end_with_last_frame(&mut self) {
         self.complete_until = (0, 0);
     }
 
-    /// When its first state was, and the time up to which it is known to be complete. Only the first frames are read.
+    /// The earliest time that the files cover, and the time up to which they are known to be complete. Only first
+    /// frames are read.
     pub async fn bounds(&self, disk: &mut impl Disk) -> (u64, u64) {
         (self.stamp_at(disk, 0).await.time, self.complete_until.0)
     }
 
-    /// The stamp of the file at `index`. Without one, the time is that of the next frame that has any.
+    /// The stamp of the file at `index`. If the file has no stamp, the time is taken from the next frame with a timestamp.
     pub(super) async fn stamp_at(&self, disk: &mut impl Disk, index: usize) -> Stamp {
         for (at, name) in self.names.iter().enumerate().skip(index) {
             let Ok(mut reader) = FrameReader::open(disk, *name).await else {

@@ -13,7 +13,7 @@ use kevy_proto::log::{
 use std::io::ErrorKind;
 use zstd::stream::raw::{DParameter, Decoder, Operation};
 
-/// The first read is this short, for those who want only the first frame.
+/// The first read is short, because many callers need only the first frame.
 const FIRST_PIECE_BYTES: usize = 4096;
 /// No more is read in search of the end of a frame.
 const MOST_BUFFERED_BYTES: usize = 2 * FRAME_BYTES;
@@ -107,6 +107,7 @@ impl Expansion {
             self.unread.advance(status.bytes_read);
             self.expanded_bytes += status.bytes_written as u64;
             self.is_complete = status.remaining == 0;
+            // A Zstandard stream cannot seek, so the output before `offset` is decompressed and dropped.
             if self.expanded_bytes > offset {
                 return Ok(Bytes::from(out).slice(
                     status.bytes_written - (self.expanded_bytes - offset) as usize

@@ -1,4 +1,4 @@
-//! Rebuilds the state at a cut.
+//! Rebuilds the data as of a point in the history.
 
 use super::reader::FrameReader;
 use super::{Cut, Listing, Name};
@@ -90,12 +90,12 @@ pub async fn verify_snapshots(disk: &mut impl Disk, listing: &Listing) -> Vec<Di
 }
 
 impl State {
-    /// Its place in the replication stream, if it has one.
+    /// The state's position in the replication stream, if it has one.
     pub fn position(&self) -> Option<&Position> {
         self.counting.position()
     }
 
-    /// What it has of each scope, if it is that of a member with scopes.
+    /// The state of each scope's copy, if the files are those of a member with scopes.
     pub fn copies(&self) -> Option<&Copies> {
         self.notes.copies.as_ref()
     }
@@ -113,7 +113,7 @@ impl State {
             if name.is_segment { before } else { u64::MAX },
         );
         if std::mem::replace(&mut self.run, reader.header.run) != reader.header.run {
-            // A crash may have taken the entry of the last note.
+            // Drop a pending note, because a crash may have lost the entry that it describes.
             self.notes.pending = None;
         }
         while reader.position < before

@@ -1,4 +1,5 @@
-//! Decides which files of the history go. It shrinks from one snapshot to the next, because a segment is of no use without one.
+//! Decides which history files to delete. The history shrinks a snapshot at a time, since a segment is useless without
+//! an earlier snapshot.
 
 use super::{Form, Listing, Name, Stamp};
 use crate::directory::perform;
@@ -41,7 +42,7 @@ pub struct Archive {
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// Set while the node has a log. Without one, the directory need not be its own.
+    /// The limits, set only while the node has a log. Otherwise the directory may belong to another process.
     limits: Option<Limits>,
     needs_room: bool,
     summary: Summary,
@@ -91,7 +92,7 @@ impl Archive {
         !shared.needs_room && shared.limits.is_some_and(|limits| limits.seconds > 0)
     }
 
-    /// The disk is full. Returns whether that is news, and the history has anything to give.
+    /// Asks the history to free space because the disk is full. Returns whether the request is new and there are files to delete.
     pub(crate) fn ask_for_room(&self) -> bool {
         let is_news = !std::mem::replace(&mut self.lock().needs_room, true);
         self.wake();
@@ -147,7 +148,8 @@ impl Archive {
                 "The disk is nearly full: removing old files of the history, so that `kevy restore` cannot go as far back. Free some space"
             );
         }
-        // The oldest go first, so that a snapshot that has replaced the keys is never missed between two segments.
+        // Delete the oldest first. Otherwise a full sync's snapshot could vanish between two segments, which would then
+        // look continuous.
         let is_surplus = |name: &&Name| {
             name.form != Form::Live && kept.binary_search_by_key(*name, |file| file.name).is_err()
         };
@@ -211,7 +213,7 @@ pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) ->
     else {
         return all.to_vec();
     };
-    // The data counts as large as it has been. Otherwise a mistaken flush would shrink the history that can undo it.
+    // The limit uses the peak size of the data. Otherwise a mistaken flush would shrink the history that can undo it.
     let peak_bytes = all
         .iter()
         .filter_map(|file| Some(file.stamp?.data_bytes))
@@ -227,7 +229,7 @@ pub(super) fn select(all: &[File], limits: Limits, free_bytes: u64, now: u64) ->
         .saturating_add(history_bytes(all))
         .saturating_sub(2 * (live.bytes + SEGMENT_BYTES));
     let fits = |files: &[File]| {
-        // The log that a snapshot has just superseded is about to shrink.
+        // Segments that await compression are about to shrink, so they do not count in full.
         let pending_bytes = bytes_where(files, awaits_compression).min(peak_bytes);
         let next_time = files[1..]
             .iter()
@@ -264,7 +266,7 @@ fn thin(all: &[File], step_ms: u64, step_bytes: u64) -> Vec<File> {
             && segments == all[at].name.number - all[before.0].name.number;
         let is_near = after.1.time.abs_diff(before.1.time) <= step_ms
             && bytes_where(&all[before.0..after.0], |name| name.is_segment) <= step_bytes;
-        // The size of large data must not be forgotten.
+        // Keep a snapshot that records a peak in the size of the data, since the size limit depends on it.
         let is_peak = stamp.data_bytes / 2
             > before
                 .1

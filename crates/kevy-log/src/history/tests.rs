@@ -157,7 +157,7 @@ const SAMPLE: [(u64, &str); 7] = [
 ];
 
 #[test]
-fn every_time_is_restored_until_the_next_snapshot_is_older_than_the_limit() {
+fn a_point_in_time_stays_restorable_until_the_next_snapshot_exceeds_the_age_limit() {
     let mut node = sample();
     node.trim(3600);
     assert_eq!(
@@ -192,7 +192,7 @@ fn a_position_tells_the_entries_of_one_frame_apart() {
 }
 
 #[test]
-fn a_time_that_the_clock_has_shown_twice_lies_in_two_places() {
+fn a_time_repeated_after_a_clock_step_back_matches_two_restore_points() {
     let mut node = sample();
     node.write(2500, "f");
     assert_eq!(
@@ -241,7 +241,7 @@ fn no_damaged_or_missing_file_gives_a_wrong_state() {
 }
 
 #[test]
-fn a_full_disk_takes_the_history_before_it_refuses_writes() {
+fn a_full_disk_deletes_the_history_before_it_refuses_writes() {
     let (mut node, full) = (
         sample(),
         std::io::Error::from(std::io::ErrorKind::StorageFull).into(),
@@ -287,7 +287,7 @@ fn a_flush_does_not_shrink_the_history_that_can_undo_it_but_a_lack_of_room_does(
 }
 
 #[test]
-fn a_track_goes_on_after_a_crash_at_any_step() {
+fn a_continuous_backup_resumes_after_a_crash_at_any_step() {
     let mut node = sample();
     node.write(3100, "a");
     node.trim(3100);
@@ -305,7 +305,7 @@ fn a_track_goes_on_after_a_crash_at_any_step() {
 }
 
 #[test]
-fn a_track_ends_where_the_server_was_restored_or_resynced() {
+fn a_continuous_backup_ends_where_the_server_was_restored_or_resynced() {
     let (mut node, disk) = (sample(), &mut MemoryDisk::default());
     at_once(Track::begin(disk, &mut node.disk, 1, 1)).unwrap();
     let mut restored = Node::start(node.disk.clone(), 3);

@@ -14,7 +14,7 @@ const CLOCK_SLACK_MS: u64 = 1000;
 /// A point of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// Behind all that was logged up to this Unix millisecond.
+    /// After everything that was logged up to this Unix millisecond.
     Until(u64),
     /// Before the entry at this position.
     Before(u64),
@@ -43,7 +43,7 @@ pub struct Timeline {
     pub ranges: Vec<(u64, u64)>,
     /// Where the moment lies: more than once if the clock was set back.
     pub cuts: Vec<Cut>,
-    /// Each ends a part. The next one begins with the next snapshot.
+    /// The faults found. Each ends a continuous range, and the next range begins at the next snapshot.
     pub faults: Vec<DirectoryFault>,
     /// The log ends with a frame that cannot be read, as a crash may leave it.
     pub torn_tail: Option<DirectoryFault>,
@@ -53,11 +53,11 @@ pub struct Timeline {
 struct Scan {
     timeline: Timeline,
     moment: Option<Moment>,
-    /// The files of the present part. Segments without a snapshot before them are in none.
+    /// The files of the current continuous range. Segments without an earlier snapshot belong to no range.
     part: Option<Vec<Name>>,
     /// The number of the next segment, and the position of the next frame.
     next: (u64, u64),
-    /// The last time in the present part.
+    /// The latest timestamp in the current continuous range.
     clock: Option<u64>,
     joiner: Joiner,
     is_stopped: bool,
@@ -167,7 +167,7 @@ impl Scan {
             read.map_err(|fault| reader.fault(LoadReason::Entry(fault)))?;
         }
         self.has_ended |= reader.tear.is_some();
-        // A short frame may only be on its way into the file.
+        // A truncated frame is no fault here, since the server may still be writing it.
         let tear = reader.tear.filter(|fault| *fault != FrameFault::Short);
         self.timeline.torn_tail = tear.map(|fault| reader.fault(LoadReason::Damaged(fault)));
         Ok(())
@@ -176,7 +176,7 @@ impl Scan {
     fn pass_frame(&mut self, frame: &Frame<'_>) {
         let earlier_cuts = self.timeline.cuts.len();
         self.pass(frame.epoch);
-        // A start logs this entry once, and a closing twice.
+        // A start logs this entry once, and a clean shutdown twice.
         let entries = || Entries::of(frame.entries).map_while(Result::ok);
         let settled = entries()
             .take_while(|entry| matches!(entry, Entry::EarlierRunsSettled))
@@ -193,7 +193,7 @@ impl Scan {
         }
     }
 
-    /// The state has stayed the same until the clock showed `time`.
+    /// Advances the scan to `time`, up to which the data has not changed.
     fn pass(&mut self, time: u64) {
         if time == 0 || self.part.is_none() {
             return;
@@ -202,6 +202,7 @@ impl Scan {
             self.clock = Some(time);
             return self.timeline.ranges.push((time, time));
         };
+        // A small step back is jitter between threads. A larger one means that the clock was set back.
         let time = if last.saturating_sub(time) <= CLOCK_SLACK_MS {
             time.max(last)
         } else {
@@ -226,7 +227,7 @@ impl Scan {
             }));
     }
 
-    /// Nothing is known of the time behind the last frame.
+    /// Ends the current continuous range at its last frame.
     fn end_part(&mut self) {
         if let Some(last) = self.clock.take()
             && self.moment == Some(Moment::Until(last))

@@ -12,7 +12,7 @@ use crate::texts::read_text;
 use crate::{DirectoryFault, Disk, DiskAction, PIECE_BYTES, SEGMENT_BYTES};
 use kevy_proto::log::{Frame, SEGMENT_HEADER_BYTES, SegmentHeader, checksum};
 
-/// Says up to when the server has logged nothing more.
+/// The file that records the time up to which the track is complete.
 const PROGRESS_FILE: &str = "kevy.progress";
 const PROGRESS_TITLE: &str = "kevy progress 1";
 /// A segment has the frames of at most so many milliseconds.
@@ -21,11 +21,11 @@ const SEGMENT_MS: u64 = 60_000;
 /// How far a server's files can be copied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// That of their names.
+    /// The generation in the names of the server's files.
     pub generation: u64,
     /// The number of the oldest snapshot. 0 stands for the empty beginning of the log.
     pub oldest_snapshot: u64,
-    /// The same for the newest.
+    /// The number of the newest snapshot.
     pub snapshot: u64,
     /// The number of the last segment.
     pub segment: u64,
@@ -53,7 +53,7 @@ impl Head {
         )
     }
 
-    /// Reads that.
+    /// Parses the reply to `BACKUP.HEAD`.
     pub fn parse(text: &str) -> Option<Self> {
         let [
             generation,
@@ -106,7 +106,7 @@ fn identity(frame: &Frame<'_>) -> (u64, u64, u32) {
     (frame.position, frame.epoch, checksum(frame.entries))
 }
 
-/// A copy of a track that was taken while it grew may lack the file. Its frames then say how far it goes.
+/// Reads the progress file. A copy of a growing track may lack it, and then ends at its last frame.
 pub(super) async fn read_progress(disk: &mut impl Disk) -> Result<(u64, u64), DirectoryFault> {
     let text = read_text(disk, PROGRESS_FILE).await?.unwrap_or_default();
     let found = unsealed(&text, PROGRESS_TITLE)
@@ -209,7 +209,7 @@ impl Track {
                     (track.unverified, track.since) =
                         (Some(identity(&frame)), track.since.or(Some(frame.epoch)));
                 }
-                // The rest is copied again.
+                // Anything after the last intact frame is copied from the server again.
                 Ok(None) | Err(DirectoryFault::Load(_)) => break,
                 Err(fault) => return Err(fault),
             }
@@ -421,7 +421,7 @@ impl Track {
     }
 }
 
-/// Whether there is such a snapshot, and the log before it does not lead to it.
+/// Whether this snapshot exists and does not follow from the preceding log, as after a full sync.
 async fn replaces_keys(server: &mut impl Disk, snapshot: Name) -> Result<bool, DirectoryFault> {
     match FrameReader::open(server, snapshot).await {
         Err(DirectoryFault::Missing(_)) => Ok(false),

@@ -77,7 +77,8 @@ impl Journal {
         }
     }
 
-    /// The first snapshot will supersede a log that began without keys. Only a snapshot tells that from a log whose own is gone.
+    /// Schedules an empty snapshot for a log that began without keys. Without it, the history could not tell that log
+    /// from one whose snapshot is lost.
     fn keep_empty_beginning(&mut self) {
         // A log that was switched on has no first segment, and did not begin without keys.
         let has_first_segment = self.retention.index.first_segment() == Some((1, 0));
@@ -97,7 +98,8 @@ impl Journal {
             .any(|(_, action)| matches!(action, DiskAction::Replace(_)))
     }
 
-    /// A file that cannot be kept is removed. One that cannot be removed is left to the next start.
+    /// Handles a completed rename or removal. A file that cannot be renamed is removed, and one that cannot be removed
+    /// is left to the next start.
     pub(super) fn end_removal(&mut self, fault: Option<&DiskFault>) {
         self.is_removing = false;
         if let Some((file, DiskAction::Rename { .. })) = self.unneeded.pop_front()

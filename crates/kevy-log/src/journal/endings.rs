@@ -8,7 +8,7 @@ use crate::writer::RETRY_AFTER;
 use kevy_proto::time::Instant;
 
 impl Journal {
-    /// An operation has ended.
+    /// Handles a completed disk operation.
     pub fn handle_done(&mut self, task: DiskTask, result: DiskResult, now: Instant) -> JournalNews {
         let has_made_room = result.as_ref().is_err_and(|fault| self.make_room(fault));
         if task == DiskTask::Files

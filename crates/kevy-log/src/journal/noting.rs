@@ -1,4 +1,4 @@
-//! The notes of a member with scopes.
+//! Logs the notes in which a member with scopes records its position in each scope.
 
 use super::Journal;
 use kevy_proto::domain::{Copies, Note};

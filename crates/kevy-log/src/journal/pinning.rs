@@ -1,4 +1,4 @@
-//! The journal's part in a checkpoint: the files that it names are not removed.
+//! Pins the files that a checkpoint names, so that the journal does not remove them.
 
 use super::{Chore, Journal};
 use crate::checkpoint::{Checkpoint, ShardImage};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct Pin {
     image: Option<ShardImage>,
-    /// Files that only the image needs.
+    /// Superseded files that are kept only for the checkpoint.
     kept: Vec<Arc<str>>,
     /// The next text of the checkpoint's file.
     due: Option<Bytes>,

@@ -11,7 +11,7 @@ const CLOSING_ROLLS: u8 = 3;
 
 /// Appends the entries that mark a clean shutdown.
 pub(crate) fn push_closing(out: &mut BytesMut) {
-    // Twice, which tells it from the entry that a start writes.
+    // The entry is written twice, to distinguish a clean shutdown from a start, which writes it once.
     push_earlier_runs_settled(out);
     push_earlier_runs_settled(out);
 }

@@ -14,9 +14,9 @@ pub(super) struct Retention {
     pub(super) index: Index,
     /// The snapshot whose index file is on disk.
     pub(super) file: Option<u64>,
-    /// The same for the snapshot that is being adopted.
+    /// The snapshot that is being adopted, once its index file is written.
     pub(super) next_file: Option<u64>,
-    /// The state of the snapshot that is being written.
+    /// The replication position of the snapshot that is being written.
     pub(super) snapshot_state: Option<Position>,
     /// Segments before this one are not kept once they are superseded.
     first_keepable: u64,
@@ -90,7 +90,7 @@ impl Journal {
         self.release_segments();
     }
 
-    /// None of the present segments stays behind the next snapshot, because one is damaged or they may be set aside.
+    /// Makes the next snapshot drop all current segments, because one is damaged or they may be set aside.
     pub fn retain_no_present_segment(&mut self) {
         self.retention.first_keepable = self.next_segment();
     }

@@ -49,8 +49,8 @@ impl Journal {
         self.snapshot = Some(snapshot);
     }
 
-    /// Every transaction that the snapshot holds is durable on all shards: only then it may take the place of the log, which
-    /// can still be judged.
+    /// Records that all of the snapshot's transactions are durable on all shards. Only then may it replace the log,
+    /// since a snapshot cannot be rolled back.
     pub fn settle_snapshot(&mut self, number: u64) {
         if self
             .snapshot

@@ -1,4 +1,4 @@
-//! What is done to which file, in which order.
+//! Tests of the order of the journal's file operations.
 
 use super::*;
 use crate::writer::RETRY_AFTER;
@@ -48,7 +48,7 @@ fn removes(operation: &DiskOperation, file: &str) -> bool {
     matches!(operation.action, DiskAction::Remove) && &*operation.file == file
 }
 
-/// The keys were replaced while a snapshot of the old ones was being adopted: its file was removed, and the node did not start again.
+/// If the keys are replaced while a snapshot is being adopted, its file must stay, or the node could not start again.
 #[test]
 fn a_snapshot_that_the_manifest_is_about_to_name_stays() {
     let file = Files { generation: 1 }.snapshot(ShardId(0), 3);

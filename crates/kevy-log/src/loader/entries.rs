@@ -32,7 +32,7 @@ impl Loader {
             self.reader.keys = Some(*keys);
         }
         match self.pass {
-            // In a snapshot these are replication offsets.
+            // In a snapshot these entries hold replication offsets, not dependencies on other logs.
             Pass::Survey if kind == FileKind::Snapshot && matches!(entry, Entry::Reached(_)) => {}
             Pass::Survey => {
                 self.note_what_does_not_count(entry, frame.position);
@@ -86,7 +86,7 @@ impl Loader {
         }
     }
 
-    /// Keeps what earlier recoveries decided about this log, for as long as it is there.
+    /// Records the rollbacks that earlier recoveries have logged.
     fn note_what_does_not_count(&mut self, entry: &Entry<'_>, position: u64) {
         match Decision::of(entry) {
             Some(Decision::Skipped(above)) => self.skipped.push((position, above)),

@@ -12,7 +12,7 @@ const UNSYNCED_BYTES: usize = 512 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Unsynced {
-    /// Where it begins in the log, and where it ends in the last file.
+    /// The log position at which the unsynced tail begins, and the file offset at which it ends.
     start: u64,
     end_offset: u64,
     bytes: BytesMut,

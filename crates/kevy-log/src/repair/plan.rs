@@ -92,6 +92,7 @@ async fn cut_at(
     };
     let (mut lost, mut previous): (Count, _) = (file.behind, None);
     let count = |_, frame: &Frame<'_>, _: &Entry<'_>| {
+        // The visitor is called for each entry, so a frame is counted only when the position changes.
         if (position..file.positions.1).contains(&frame.position) {
             lost.frames += u64::from(previous.replace(frame.position) != Some(frame.position));
             lost.entries += 1;
@@ -99,6 +100,7 @@ async fn cut_at(
     };
     shard.reread(disk, layout, count).await?;
     let offset = position - file.positions.0 + SEGMENT_HEADER_BYTES as u64;
+    // Rollback decisions after the cut may concern entries that stay, so they are logged again.
     let taken = shard.logged.iter().filter(|(at, _)| *at >= position);
     let mut cut = Cut {
         shard: shard.shard,

@@ -30,7 +30,7 @@ unsafe extern "C-unwind" {
 /// What the allocator and the callbacks of a state share.
 struct Shared {
     used_bytes: Cell<usize>,
-    /// Lua is at work, and can cope with an allocation that fails.
+    /// Set while Lua code runs, which can handle a failed allocation.
     may_refuse: Cell<bool>,
     /// The [`Context`] of the [`State::call`] in progress. Code runs only within that.
     context: Cell<*mut c_void>,

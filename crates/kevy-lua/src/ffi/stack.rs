@@ -324,7 +324,7 @@ impl<'a> Stack<'a> {
     /// Accounts for the `operands` that a store into `table` pops.
     #[inline]
     fn begin_store(&mut self, table: Slot, operands: c_int) -> Result<(), Raised> {
-        // A traversal could lose its key.
+        // No table may be written during a traversal, which could invalidate its current key.
         assert!(self.floor == self.arguments && self.top - operands >= self.floor);
         // SAFETY: the slot exists.
         assert!(self.has(table) && unsafe { kevy_iswritable(self.raw, table) } != 0);

@@ -73,7 +73,7 @@ fn put(out: &mut Vec<u8>, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Re
     check_size(out.len())
 }
 
-/// A head of one of three sizes: the small one with the length in it, else a byte and 16 or 32 bits.
+/// Writes a length header in its smallest form: within the type byte, or as 16 or 32 bits after it.
 fn put_head(out: &mut Vec<u8>, length: usize, small: (u8, usize), middle: u8, large: u8) {
     if length < small.1 {
         out.push(small.0 | length as u8);

@@ -43,7 +43,7 @@ struct Arguments<'a, 'b> {
     stack: &'b Stack<'a>,
     /// The last one that was read.
     position: Slot,
-    /// What an argument that is missing is called.
+    /// How error messages describe a missing argument.
     missing: &'static str,
 }
 

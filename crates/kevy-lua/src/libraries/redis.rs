@@ -23,7 +23,7 @@ const FUNCTIONS: &[(&str, Callback)] = &[
     ("replicate_commands", |stack, _| {
         stack.result(Value::Boolean(true))
     }),
-    // Nobody debugs: there is nothing to stop at, and nowhere to write to.
+    // There is no debugger, so the debugging functions do nothing.
     ("breakpoint", |stack, _| stack.result(Value::Boolean(false))),
     ("debug", |_, _| Ok(0)),
 ];

@@ -17,7 +17,7 @@ pub(super) enum Token<'a> {
     /// A keyword or a symbol.
     Reserved(&'static str),
     Number,
-    /// With its value, if that is exactly what is written.
+    /// A string literal, with its value if that equals its source text.
     String(Option<&'a [u8]>),
     End,
     /// No rule of the grammar accepts it.

@@ -34,7 +34,7 @@ fn cannot_tell(scripts: &[&str]) {
 }
 
 #[test]
-fn a_rate_limiter_keeps_to_its_keys() {
+fn a_rate_limiter_script_uses_only_declared_keys() {
     let script = "#!lua flags=allow-oom
         redis.replicate_commands()
         local spent, refusals = KEYS[1], KEYS[#KEYS]
@@ -70,7 +70,7 @@ fn a_loop_over_the_keys_yields_declared_keys() {
 }
 
 #[test]
-fn only_a_last_call_or_vararg_leaves_a_site_open() {
+fn only_a_trailing_call_or_vararg_gives_an_unknown_argument_count() {
     calls("redis.call('A', 1, unpack(KEYS))", "A _ k*");
     calls("redis.call('A', unpack(KEYS), unpack(ARGV))", "A k _*");
     calls("redis.call('A', (unpack(KEYS)))", "A k");
@@ -137,7 +137,7 @@ fn implicit_parameters_shadow_locals() {
 }
 
 #[test]
-fn keys_that_could_change_have_no_outline() {
+fn a_script_that_could_modify_the_keys_table_has_no_outline() {
     cannot_tell(&[
         "KEYS[1] = 'x'",
         "local a a, KEYS[1] = 1, 'x'",
@@ -186,7 +186,7 @@ fn indirect_calls_have_no_outline() {
 }
 
 #[test]
-fn a_name_that_is_not_verbatim_has_no_outline() {
+fn a_command_name_that_is_not_a_plain_literal_has_no_outline() {
     cannot_tell(&[
         "redis.call()",
         "redis.call(ARGV[1])",
@@ -240,7 +240,7 @@ fn comments_and_strings_end_where_they_do_for_lua() {
 }
 
 #[test]
-fn loops_and_functions_may_loop() {
+fn scripts_with_loops_or_functions_are_marked_as_possibly_looping() {
     let may_loop = |script: &str| outline(script.as_bytes()).unwrap().may_loop();
     assert!(!may_loop("if 1 then do return 'while' end end -- for"));
     for script in [
@@ -271,7 +271,7 @@ fn nesting_is_limited_but_length_is_not() {
     }
 }
 
-/// A writable one could hand `redis.call` from one script to the next.
+/// A writable shared table could pass `redis.call` from one script to the next.
 #[test]
 fn every_table_that_scripts_share_is_read_only() {
     let source = b"

@@ -160,7 +160,7 @@ impl Context {
         self.group.domain_mut(scope.index()).0
     }
 
-    /// What a member that is up has last said about a scope.
+    /// The last status of a scope that a member has sent, if that member is up.
     pub(super) fn status(&self, scope: ScopeIndex, member: usize) -> Option<&Status> {
         self.domain(scope).status_of(self.peers(), member)
     }

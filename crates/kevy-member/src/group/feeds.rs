@@ -281,8 +281,8 @@ impl Feeds {
         std::mem::take(&mut self.state.lock().by_scope[scope.index()].is_waited_for)
     }
 
-    /// Publishes the followers' acknowledgements. Returns whether they have changed, and the last
-    /// record that may have been acknowledged by the old ones.
+    /// Publishes the followers' acknowledgements. Returns whether they changed, and the last record that the previous
+    /// ones may have released to a client.
     pub(super) fn set_acks(&self, scope: ScopeIndex, acks: Acks, good: usize) -> (bool, u64) {
         let feed = &mut self.state.lock().by_scope[scope.index()];
         let is_other_count = self.good_followers(scope) != good;

@@ -15,7 +15,7 @@ use kevy_scope::moving::{MoveFault, MovePhase, Outcome};
 use kevy_scope::{Effect, MoveReport, Mutation, ScopeIndex};
 use std::time::Duration;
 
-/// Writes stop once the target lags by no more than this, or does not gain on them any more.
+/// Writes stop once the target lags by no more than this, or its lag no longer shrinks.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -156,7 +156,7 @@ impl Handover {
         if let Stage::Copying(copying) = &mut self.stage {
             let subscriber = term.source.subscriber(self.target);
             self.copied = subscriber.map_or(self.copied, Subscriber::copied);
-            // A member that has lost its ballot could not stand.
+            // A member that has lost its ballot cannot run for election.
             let may_stand = cx
                 .status(scope, self.target)
                 .is_some_and(|status| status.role == RoleName::Follower && status.wishes.follows);

@@ -48,7 +48,7 @@ pub(super) struct Term {
     pub(super) in_transit: Option<(NodeId, Instant)>,
 }
 
-/// Who may change the keys of a scope. The states follow each other in a cycle.
+/// Whether the keys of a scope may be changed. The states follow each other in a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Changes {
     /// Nobody changes the keys, and all earlier changes are logged as records.
@@ -236,7 +236,7 @@ impl Scope {
         }
     }
 
-    /// The next state of [`Term::changes`], if it needs other foreign keys.
+    /// The next state of [`Term::changes`], if entering it changes which keys the stores treat as foreign.
     pub(super) fn due_changes(&self, cx: &Context) -> Option<Changes> {
         match self.term.as_ref()?.changes {
             Changes::Stopped if self.should_write(cx) => Some(Changes::Allowed),

@@ -15,7 +15,7 @@ impl Scope {
         let posture = match &self.handover {
             // Clients wait here until the target knows that it is the next writer.
             Some(handover) if handover.has_stopped_writes() => Posture::Moving(handover.to().id),
-            // Without a lease this tells the host to give up the replies of the lost term.
+            // Without a lease, this state tells the host to abandon the replies of the lost term.
             _ if self.is_closing(cx) => Posture::Moving(cx.own()),
             _ if domain.leads() => self.posture_of_winner(cx, before),
             _ if is_vacant => Posture::Fenced,

@@ -68,11 +68,11 @@ struct Peer {
 /// The leases that shard 0 has last told the others of.
 #[derive(Debug)]
 struct Held {
-    /// A scope and a term for each, or 0 and an epoch.
+    /// The name of each lease: a scope and its term, or 0 and an epoch in a group without scopes.
     names: Vec<(usize, u64)>,
     leases: Vec<Lease>,
     quorum: Quorum,
-    /// Every lease that is not among them ends by this time.
+    /// Every lease that is not in `names` ends by this time.
     others_end: Instant,
 }
 

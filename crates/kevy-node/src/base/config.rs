@@ -1,4 +1,4 @@
-//! What a shard is told at its start.
+//! The configuration that the host passes to a new shard.
 
 use super::process::Process;
 use kevy_config::internal::Settings;
@@ -20,13 +20,13 @@ pub struct ShardConfig {
     pub process: Process,
     /// When it starts.
     pub now: Now,
-    /// Its files; without any it keeps everything in memory only.
+    /// The configuration of the log. Without one, the data is kept only in memory.
     pub journal: Option<JournalConfig>,
     /// The node's identity in replication.
     pub replication: ReplicationConfig,
     /// Set if the node is a member of a group that elects its primary.
     pub election: Option<MemberConfig>,
-    /// What the node remembers of scopes, if there are any.
+    /// The stored state and timing of scopes, if any are configured.
     pub scopes: Option<ScopesConfig>,
     /// Thresholds that users cannot set.
     pub tuning: Tuning,
@@ -71,10 +71,10 @@ impl Default for Tuning {
 pub struct ReplicationConfig {
     /// This node's name among replicas: 1 to 64 visible ASCII characters, no other node's.
     pub replica_id: String,
-    /// The id of the branch that this run writes if it starts as a primary. It is random, and the
+    /// The id under which this run adds to the replication history if it starts as a primary. It is random, and the
     /// same for all shards.
     pub branch: u128,
-    /// How many bytes of entries of a shard may wait for other shards; none: as many as is usual. Simulations set less.
+    /// Overrides how many bytes of received entries may wait for other shards. Simulations lower the default.
     pub held_bytes: Option<usize>,
 }
 

@@ -28,7 +28,7 @@ pub enum Door {
     Unix,
     /// The shard's replication port: a replica asks for the shard's log.
     Replication,
-    /// The port where other members of the cluster say what concerns the election of a primary; on shard 0.
+    /// The port for election messages from other members. Shard 0 serves it.
     Election,
     /// An outgoing connection: the shard asked for it by
     /// [`Transport::connect`](crate::host::Transport::connect), with this number.
@@ -36,7 +36,7 @@ pub enum Door {
 }
 
 impl Door {
-    /// Whether connections of this door are clients', which `maxclients` bounds.
+    /// Whether this listener accepts clients, which count towards `maxclients`.
     pub fn is_for_clients(self) -> bool {
         match self {
             Self::Main | Self::Shard(_) | Self::Unix => true,
@@ -104,7 +104,7 @@ impl Sockets {
         self.stopper = Some(slot);
     }
 
-    /// Whether a connection that ends has sent `SHUTDOWN`.
+    /// Whether the closing connection is the one that sent `SHUTDOWN`.
     pub(crate) fn take_stopper(&mut self, slot: Slot) -> bool {
         self.stopper.take_if(|stopper| *stopper == slot).is_some()
     }

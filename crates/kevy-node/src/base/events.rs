@@ -18,7 +18,7 @@ pub enum NodeEvent<'a> {
     Sink(&'a SinkEffect),
     /// This member began to move a scope to that member.
     MoveBegan(ScopeIndex, NodeId),
-    /// What else a member with scopes has done.
+    /// Any other event of a member with scopes.
     Member(&'a kevy_member::Notice),
     /// The replicated entry at this offset could not be applied.
     EntryRejected(u64),
@@ -30,7 +30,7 @@ pub enum NodeEvent<'a> {
     Refused(&'a [u8]),
     /// `SCOPE TAKEOVER` has declared a copy complete that was loading.
     MixedCopyForced,
-    /// A hidden replica serves reads again.
+    /// A replica that had stopped serving reads for a full sync serves them again.
     Shown,
     /// A sync has set the old copy aside.
     SetAside,

@@ -19,7 +19,8 @@ pub struct Injection {
 }
 
 impl Injection {
-    /// `is_contended` says whether a try to latch these stores fails. Asked about none, it says whether to make a batch.
+    /// `is_contended` decides whether an attempt to latch the given stores fails. Called with no stores, it decides
+    /// whether to force a batch.
     pub fn new(
         mutation: Option<Mutation>,
         is_contended: impl FnMut(&[ShardId]) -> bool + 'static,

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A refused Redis asks again every second, so after this time it has given up.
 const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(5);
 
-/// What every shard has to know of groups before it makes a connection. The default is that of an empty directory.
+/// The stored group identity, which every shard needs before it connects to a peer. The default describes an empty directory.
 #[derive(Clone, Debug, Default)]
 pub struct GroupMemory {
     /// On a member: the addresses with which it last ran.
@@ -30,7 +30,7 @@ pub struct GroupMemory {
 }
 
 impl GroupMemory {
-    /// Reads it from the data directory. Faults of the files are reported by those that read them again.
+    /// Reads the group state from the data directory. Errors are ignored here, because later readers of these files report them.
     pub async fn read(disk: &mut impl Disk) -> Self {
         let (offset, length) = (0, MAX_UPSTREAM_FILE_BYTES + 1);
         let read = disk.perform(UPSTREAM_FILE, DiskAction::Read { offset, length });
@@ -48,7 +48,7 @@ impl GroupMemory {
     }
 }
 
-/// What shard 0 keeps up to date for all shards.
+/// The group state that all shards read. Shard 0 keeps it up to date.
 #[derive(Debug)]
 pub(crate) struct SharedGroup {
     pub(super) id: OnceLock<GroupId>,
@@ -70,7 +70,7 @@ pub(crate) struct SharedGroup {
 pub(crate) struct Followed {
     /// The group, as stored in the data directory.
     pub(crate) group: Option<Addressee>,
-    /// With the name of the present primary, if that is known.
+    /// The group together with the name of its current primary, if that is known.
     pub(crate) addressee: Option<Addressee>,
 }
 

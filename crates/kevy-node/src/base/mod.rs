@@ -46,7 +46,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use time::Time;
 
-/// The shard and the question of a client that waits for an answer.
+/// Identifies a waiting client request by its shard and its question id.
 pub(crate) type Caller = (ShardId, TransactionId);
 
 /// What a part of the shard answers a [`Caller`].
@@ -85,7 +85,7 @@ pub(crate) struct Env {
     spread: Spread,
     /// Set if several members write, by prefixes.
     router: Option<Arc<Router>>,
-    /// The moment of this turn.
+    /// The clock reading of the current turn.
     now: Now,
     time: Time,
     rng: Rng,
@@ -213,7 +213,7 @@ impl Env {
         self.group.voters.lock()
     }
 
-    /// This shard's disk has fallen sick, or recovered.
+    /// Records that this shard's disk has become unhealthy, or has recovered.
     pub(crate) fn count_sick_disk(&self, is_sick: bool) {
         let change = if is_sick { 1 } else { u16::MAX };
         self.group.sick_disks.fetch_add(change, Ordering::Relaxed);
@@ -224,7 +224,7 @@ impl Env {
     }
 
     pub(crate) fn set_needs_resync(&self, needs: bool) {
-        // Written only when it changes: every shard reads it in each turn.
+        // Every shard reads this flag in each turn, so it is written only when it changes.
         if self.needs_resync() != needs {
             self.group.needs_resync.store(needs, Ordering::Relaxed);
         }
@@ -334,7 +334,7 @@ impl Env {
         &mut self.rng
     }
 
-    /// A name that no other question or claim of the process has or will have.
+    /// Returns an id for a cross-shard question or claim that is unique within the process.
     pub(crate) fn new_transaction_id(&mut self) -> TransactionId {
         self.last_transaction += 1;
         TransactionId {

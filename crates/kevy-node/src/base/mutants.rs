@@ -54,7 +54,7 @@ pub enum Mutation {
     StaggeredDump,
     /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
     UnevenCut,
-    /// The short path runs writes as if nobody watched or waited for keys.
+    /// The fast path runs writes as if no client watched or waited for keys.
     UnobservedWrite,
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
@@ -86,7 +86,7 @@ pub enum Mutation {
     SkippedInvalidation,
     /// A restart loads only the first version of a function library.
     StaleLibrary,
-    /// The time of a frame is rounded down to a second.
+    /// The timestamp of a log frame is rounded down to a second.
     EarlyFrameTime,
     /// `XADD` wakes no blocked reader.
     MissedWakeUp,

@@ -1,5 +1,4 @@
-//! What the host tells a shard about the process it is part of, and lends it of the operating system. All of it is optional: in
-//! simulation there is none.
+//! Facts about the process and operating system hooks that the host gives a shard. All are optional, and a simulation has none.
 
 use super::signals::ScriptSignals;
 use kevy_config::LogLevel;
@@ -22,7 +21,7 @@ pub struct Process {
     pub executable: String,
     /// Path of the configuration file, empty without one.
     pub config_file: String,
-    /// Reads the monotonic clock at the very moment, to measure commands. Without it they all take no time: in simulation.
+    /// Reads the monotonic clock to time commands. A simulation has none, so its commands take no time.
     pub fine_clock: Option<fn() -> Instant>,
     /// Stops the calling shard for a while (`DEBUG SLEEP`). Without it nobody sleeps.
     pub sleep: Option<fn(Duration)>,

@@ -1,4 +1,5 @@
-//! What a shard does that other cores feel. `INFO` counts it, so that a cost can be seen before there are enough cores to measure it.
+//! Counts accesses to memory that cores share. `INFO` reports them, so that the cost of contention shows even on a
+//! machine with few cores.
 
 /// A kind of access to memory that several shards write.
 #[derive(Clone, Copy, Debug)]

@@ -58,7 +58,7 @@ pub(super) struct Time {
     last_unix: UnixMillis,
     /// When the last stall ended, and how long it was.
     stall: (Instant, Duration),
-    /// What the monotonic clock needs added for its milliseconds to begin with those of the wall clock.
+    /// The offset that aligns the millisecond boundaries of the monotonic clock with those of the wall clock.
     phase_nanos: u64,
     /// When the wall clock leaves the millisecond of its last reading.
     outdated_at: Instant,
@@ -94,7 +94,7 @@ impl Env {
         at >= self.time.outdated_at
     }
 
-    /// The shard has waited until its last reading of the clocks, and works from then on.
+    /// Records that the shard stopped waiting and began to work at its last clock reading.
     #[inline]
     pub(crate) fn end_waiting(&mut self) {
         self.time.working_since = self.now.monotonic;
@@ -146,7 +146,7 @@ impl Env {
         }
     }
 
-    /// When a lease ends of which this shard was last told `end`. Shard 0 may be too busy to tell more.
+    /// The current end of a lease that was last announced to end at `end`. Shard 0 may be too busy to announce an extension.
     #[inline]
     pub(crate) fn lease_end(&self, end: Instant) -> Instant {
         if self.now.monotonic < end {

@@ -21,7 +21,7 @@ const CHANGED: ErrorReply = ErrorReply::text(
 pub(crate) const UNBLOCKED: ErrorReply =
     ErrorReply::text("UNBLOCKED client unblocked via CLIENT UNBLOCK");
 
-/// What a shard keeps about clients that wait.
+/// The state of a shard's blocked clients.
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     deadlines: BTreeSet<(Instant, Slot)>,
@@ -56,7 +56,7 @@ impl Blocking {
 /// What a blocked session waits for.
 #[derive(Debug)]
 pub(crate) struct Blocked {
-    /// None if it waits for its deadline alone.
+    /// The request that waits for keys. `None` if the session waits only for its deadline.
     waiter: Option<Arc<BlockedRequest>>,
     deadline: Option<Instant>,
     reply_number: u64,
@@ -65,9 +65,9 @@ pub(crate) struct Blocked {
 }
 
 impl Blocked {
-    /// What its request and its places in the stores take, by estimate.
+    /// Estimates the memory of the blocked request and of its entries in the stores' wait queues.
     pub(super) fn memory_bytes(&self) -> usize {
-        /// A queue of one waiter, and its share of the tables.
+        /// The estimated cost of one awaited key: a wait queue with one entry, and its table slot.
         const KEY_BYTES: usize = 600;
         let words = self
             .waiter
@@ -78,7 +78,7 @@ impl Blocked {
 }
 
 impl Clients {
-    /// The session waits for replicas or for the log, until the shards have answered.
+    /// Counts the session as blocked while it waits for replicas or for the log.
     pub(crate) fn count_as_blocked(&self, session: &mut Session) {
         session.awaits_replicas = Some(Arc::clone(&self.blocking.counter));
     }
@@ -129,7 +129,7 @@ impl Clients {
             .extend(keys.into_iter().map(|(id, key)| (id, key, 0)));
     }
 
-    /// The reply of a blocked session has come.
+    /// Delivers the reply of a blocked session that has been served.
     pub(super) fn take_served(
         &mut self,
         env: &mut Env,

@@ -1,4 +1,4 @@
-//! Whoever watches, caches or waits for keys hears of their changes.
+//! Notifies the clients that watch, track or block on keys when those keys change.
 
 use super::Clients;
 use super::mail::{Address, Mail};
@@ -23,8 +23,8 @@ impl Clients {
         self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
     }
 
-    /// Tells whoever watches, caches or waits for keys of the effects collected, which concern the store `id`, and clears them.
-    /// `cause` is the connection that made them.
+    /// Announces the collected effects of store `id` to the clients that watch, track or block on their keys, and
+    /// clears them. `cause` is the connection that made them.
     #[inline]
     pub(crate) fn announce_effects(
         &mut self,
@@ -256,8 +256,7 @@ impl Clients {
     }
 }
 
-/// Whether an effect concerns what a stream knows beside its entries: its consumer groups and its last id. As in Redis that is
-/// no change to those who watch the key.
+/// Whether an effect changes only a stream's consumer groups or last id. As in Redis, that does not trigger `WATCH`.
 fn is_beside_entries(effect: Args<'_>) -> bool {
     matches!(effect.at(0), b"XGROUP" | b"XCLAIM" | b"XACK" | b"XSETID")
 }

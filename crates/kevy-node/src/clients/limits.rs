@@ -1,4 +1,4 @@
-//! What clients may let pile up: limits of requests and of output.
+//! Limits on the input and output buffers of clients.
 
 use super::Clients;
 use super::monitor::MONITOR_OUTPUT_BYTES;
@@ -72,7 +72,7 @@ impl Clients {
                 continue;
             }
             session.replies.release_buffer();
-            // The first bytes of a request may lie at the end of the large buffer of the one before.
+            // A partial request may keep the large buffer of the previous request alive, so it is copied to a small one.
             if (1..=COPIED_INPUT_BYTES).contains(&session.input.len()) {
                 session.input = session.input[..].into();
             }
@@ -99,7 +99,7 @@ fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
     if session.subscribed.any() {
         limits.pubsub
     } else if session.sync.is_sending {
-        // A backup is produced only as fast as it is read.
+        // A backup needs no output limit, because it is produced only as fast as it is read.
         OutputLimit::default()
     } else {
         limits.normal

@@ -26,7 +26,7 @@ use std::time::Duration;
 pub(crate) enum Mail {
     /// A message for the shard's subscribers, except for the given session.
     Publication(Publication, Option<Slot>),
-    /// For shard 0, which sends it to the replicas.
+    /// A publication for shard 0, which sends it to the replicas.
     Relay(Publication),
     /// Encoded messages for one connection.
     Push(ConnectionId, BytesMut),
@@ -80,9 +80,9 @@ pub(super) struct Letter {
     pub(super) to: Address,
     pub(super) mail: Mail,
     pub(super) position: Position,
-    /// A count of moves from before the mail was made.
+    /// The number of session moves before this mail was made. If it has changed since, a receiver may be on another shard.
     pub(super) moves_seen: u64,
-    /// What its receivers have to wait for. It is set when the unit ends.
+    /// The writes that must be safe before receivers may see this mail. Set when the unit ends.
     pub(super) dependencies: Dependencies,
 }
 
@@ -92,17 +92,17 @@ impl Post {
     }
 }
 
-/// One shard's side of the mail.
+/// The state of one shard for sending and delivering mail.
 #[derive(Debug, Default)]
 pub(super) struct Post {
     pub(super) outgoing: Vec<Letter>,
-    /// Where in its batch the part at work is.
+    /// The position of the running request within its batch.
     pub(super) position: Position,
-    /// The count of moves when this shard last posted.
+    /// The number of session moves when this shard last posted mail.
     pub(super) moves_seen: u64,
     /// What the mail that is being delivered has to wait for.
     delivering: Dependencies,
-    /// Sessions that mail has pushed over their output limit. One may be at work, so they are closed later.
+    /// Sessions that mail has pushed over their output limit. One of them may be running a command, so they are closed later.
     overflowing: Vec<Slot>,
     /// The bytes of mail delivered in this turn.
     delivered_bytes: usize,
@@ -118,7 +118,7 @@ impl Clients {
         }
     }
 
-    /// Adds to the mail of the unit at work.
+    /// Adds to the outgoing mail of the running unit.
     pub(super) fn mail(&mut self, to: Address, mail: Mail) {
         self.post.outgoing.push(self.letter(to, mail));
     }
@@ -148,7 +148,8 @@ impl Clients {
         self.mail(Address::Shard(env.id()), Mail::Push(session.id, messages));
     }
 
-    /// Posts the mail of the unit behind that of all batches so far. Its receivers wait for what its sender waits for.
+    /// Posts the unit's mail after that of all earlier batches. The receivers' output waits for the same writes as the
+    /// sender's reply.
     pub(crate) fn post_mail(
         &mut self,
         env: &mut Env,
@@ -204,7 +205,7 @@ impl Clients {
                 is_first = false;
                 return false;
             };
-            // A listener has got the earlier mail on its old shard, and would get it again.
+            // A subscriber has already received the earlier mail on its old shard, and would get it twice if it were adopted now.
             is_first || !session.is_listening()
         };
         let taken: Vec<_> = mailbox.mail.extract_if(.., is_taken).collect();
@@ -273,7 +274,7 @@ impl Clients {
         }
     }
 
-    /// As [`Clients::deliver_mail`], while `session` is at work and so out of the table.
+    /// As [`Clients::deliver_mail`], while `session` is running and therefore not in the session table.
     #[cold]
     pub(crate) fn deliver_mail_beside(
         &mut self,
@@ -291,7 +292,7 @@ impl Clients {
         }
     }
 
-    /// Something was added to the output of a session that is not at work.
+    /// Records that mail was added to the output of a session that is not running.
     pub(super) fn note_delivery(&mut self, env: &mut Env, slot: Slot) {
         if let Some(Some(session)) = self.sessions.get_mut(slot.index()) {
             session.dependencies.merge(&self.post.delivering);

@@ -124,7 +124,8 @@ impl Mailboxes {
         }
     }
 
-    /// Excludes all senders for a move. `None` if a session that left now could miss mail or a sweep.
+    /// Locks out all senders so that a session can move. Returns `None` if the session could miss mail or a message for
+    /// all sessions.
     pub(super) fn open_for_move(&self, env: &Env) -> Option<Move<'_>> {
         let routes = self.routes.write();
         let is_clear = self.lock(env.id())?.mail.is_empty()
@@ -181,7 +182,8 @@ impl Routes {
                 if letter.moves_seen != self.moves {
                     shards = env.all_shards().collect();
                 }
-                // Only an exclusive unit excepts a session. No ticket is open then, so its own shard posts its mail.
+                // Only an exclusive unit excludes a session from a publication. No batch is in flight then, so the
+                // session's own shard posts this mail.
                 for shard in shards {
                     let except = except.filter(|_| shard == env.id());
                     put(shard, Mail::Publication(publication.clone(), except));
@@ -225,7 +227,7 @@ impl Clients {
 
     pub(crate) fn end_sweep(&self) {
         let sweeps = &mut self.shared.mailboxes.routes.write().sweeps;
-        // A host may hand in a message that no shard has sent.
+        // The subtraction saturates, because a host may deliver a message that no shard has counted.
         *sweeps = sweeps.saturating_sub(1);
     }
 

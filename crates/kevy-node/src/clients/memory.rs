@@ -1,4 +1,4 @@
-//! What clients hold in memory, and which of them goes above `maxmemory-clients`: the largest of all shards.
+//! Accounts for client memory. Above `maxmemory-clients`, the largest client of all shards is disconnected.
 
 use super::{Clients, Session};
 use crate::base::{Env, Slot};
@@ -15,7 +15,7 @@ const TOLERANCE_PART: usize = 8;
 /// With more clients, `INFO` reports their buffers as of the last cron.
 const CLIENTS_READ_AT_ONCE: usize = 64;
 
-/// The figures of each shard.
+/// The client memory of each shard, readable by all shards.
 #[derive(Debug)]
 pub(super) struct SharedMemory(Box<[CachePadded<Published>]>);
 
@@ -52,7 +52,7 @@ impl SharedMemory {
 }
 
 impl Session {
-    /// Its requests, replies, watched keys and subscriptions, by estimate.
+    /// Estimates the memory of the session's requests, replies, watched keys and subscriptions.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.request_bytes()
             + self.replies.len_bytes()

@@ -72,7 +72,7 @@ pub(crate) enum ClientEvent {
     MonitorLeft,
 }
 
-/// What a session has left in a store.
+/// State of a closed session that still has to be removed from a store.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Leftover {
     Watches(ConnectionId),
@@ -80,7 +80,7 @@ pub(crate) enum Leftover {
     Listener(ConnectionId),
 }
 
-/// What all shards know of all clients.
+/// The client state that all shards share.
 #[derive(Debug)]
 pub(crate) struct SharedClients {
     mailboxes: Mailboxes,
@@ -136,7 +136,7 @@ pub(crate) struct Clients {
 }
 
 impl Session {
-    /// Ends its watches. Returns the stores that have to forget them.
+    /// Ends the session's watches. Returns the stores that have to remove them.
     pub(crate) fn take_watched_stores(&mut self, env: &Env) -> BTreeSet<ShardId> {
         (self.has_failed_watch, self.forwarded.watch) = (false, None);
         self.watched_bytes = 0;
@@ -248,7 +248,7 @@ impl Clients {
         self.put_session(session);
     }
 
-    /// A session is over.
+    /// Removes a session that has ended.
     pub(crate) fn remove_session(
         &mut self,
         env: &Env,
@@ -361,7 +361,7 @@ impl Clients {
         }
     }
 
-    /// A connection listens for prefixes no more.
+    /// Removes the `BCAST` prefixes of a connection.
     fn stop_listening(&mut self, env: &Env, connection: ConnectionId) {
         let stores = (0..env.shards()).map(ShardId);
         self.leftovers

@@ -75,7 +75,7 @@ impl Clients {
         }
     }
 
-    /// Hands lines to our monitors.
+    /// Appends lines to the output of this shard's monitors.
     pub(super) fn take_lines(&mut self, env: &mut Env, lines: &[u8]) {
         let slots: Vec<Slot> = self.monitors.own.iter().copied().collect();
         for slot in slots {

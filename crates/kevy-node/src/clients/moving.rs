@@ -14,9 +14,9 @@ use std::sync::Arc;
 /// The moves of one shard. A slot is in each collection at most once.
 #[derive(Debug, Default)]
 pub(super) struct Moving {
-    /// Sessions that are to leave, and may be between two requests now.
+    /// Sessions that should move to another shard, and may be between two requests now.
     leaving: BTreeSet<Slot>,
-    /// Sessions that have come, and go on in the next turn.
+    /// Sessions that have arrived from another shard. They resume in the next turn.
     arrived: Vec<Slot>,
 }
 
@@ -101,7 +101,7 @@ impl Clients {
         self.tracking -= usize::from(session.tracking.is_some());
         self.replace_count(env, slot, std::mem::take(&mut session.counted), (0, false));
 
-        // The new shard's gate holds the output again, for everything that any of it has waited for.
+        // The new shard's reply gate holds this output again, with all of its dependencies.
         session.replies.forget_holds();
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);

@@ -93,7 +93,7 @@ impl Output {
             if self.tail.capacity() > KEPT_BYTES {
                 self.tail = BytesMut::new();
             } else {
-                // Gets back the room in front that `advance` left.
+                // Clearing reclaims the space that `advance` left at the front of the buffer.
                 self.tail.clear();
             }
         }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn attachments_are_sent_in_their_places_however_sends_are_cut() {
+    fn attached_values_keep_their_offsets_across_partial_sends() {
         for step in 1..=12 {
             let mut output = Output::default();
             output.append("ab".into());

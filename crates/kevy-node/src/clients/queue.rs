@@ -2,7 +2,7 @@
 
 use kevy_proto::resp::{Args, RequestBuffer};
 
-/// What a queued command is counted with beside its arguments, in bytes.
+/// The bytes charged for each queued command in addition to its arguments.
 const OVERHEAD_BYTES: usize = 104;
 
 /// Commands of a session that wait for `EXEC`. `client_query_buffer_limit` bounds it.

@@ -33,7 +33,8 @@ impl<T: Default> ReadMostly<T> {
         let own = &self.references[shard.index()];
         match MutexGuard::try_map(own.lock(), Option::as_mut) {
             Ok(value) => return value,
-            // A writer locks the original first, so this guard must go before that is waited for.
+            // A writer locks the original before the references, so holding this guard while waiting for the original
+            // could deadlock.
             Err(empty) => drop(empty),
         }
         let mut original = self.original.lock();
@@ -41,7 +42,7 @@ impl<T: Default> ReadMostly<T> {
         MutexGuard::map(own.lock(), |own| own.insert(Arc::clone(&original.value)))
     }
 
-    /// Reads under the lock that all shards share, for rare questions.
+    /// Reads the value under the shared lock. This is meant for rare reads.
     pub(super) fn inspect<R>(&self, look: impl FnOnce(&T) -> R) -> R {
         look(&self.original.lock().value)
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kevy_proto::ids::ShardId;
 use std::sync::atomic::Ordering;
 
-/// On shard 0: what replication has not taken yet. Backpressure bounds it, as it does a mailbox.
+/// The publications on shard 0 that replication has not taken yet. Backpressure bounds them.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
     publications: Vec<Publication>,

@@ -24,9 +24,9 @@ pub struct ReplyOrder {
     completed_end: u64,
     /// Bytes of the output that were sent and forgotten.
     sent: u64,
-    /// Up to where output may be sent, counted as `sent` is. Invariant: not before `sent`, not behind the output's end.
+    /// The offset up to which output may be sent. Invariant: it lies between `sent` and the end of the output.
     free_end: u64,
-    /// Up to where output waits, and for which position of the log; both ascend.
+    /// Pairs of an output offset and the log position that the output up to there waits for. Both ascend.
     held: VecDeque<(u64, u64)>,
     /// Replies that are known but not in order yet wait for this position of the log, too.
     waiting_for: u64,
@@ -34,14 +34,14 @@ pub struct ReplyOrder {
     fences: usize,
 }
 
-/// What a request that was not replied to directly waits for.
+/// The state of a reply that could not be written straight to the output.
 #[derive(Debug)]
 enum Place {
     Outstanding,
     /// Outstanding, and the client does not want to see the reply (`CLIENT REPLY OFF`).
     Muted,
     Ready(BytesMut),
-    /// Later replies wait here for out-of-band messages that precede them. It has those that have come.
+    /// Holds later replies until the out-of-band messages that precede them have arrived, and buffers those messages.
     Fence(BytesMut),
 }
 
@@ -130,7 +130,7 @@ impl ReplyOrder {
         }
     }
 
-    /// What it holds beyond the bytes of its replies.
+    /// The allocated bytes that replies do not use.
     pub(crate) fn spare_bytes(&self) -> usize {
         self.output.spare_bytes()
             + self.waiting.capacity() * size_of::<Place>()
@@ -185,8 +185,8 @@ impl ReplyOrder {
         }
     }
 
-    /// Takes the reply back that the newest request was given, with its number; it is outstanding again. `output_before` is
-    /// how much output there was before it. Nothing else may have been added since.
+    /// Takes back the reply of the newest request, which becomes outstanding again, and returns it with its number.
+    /// `output_before` is the output length before that reply. Nothing else may have been added since.
     pub fn take_newest(&mut self, output_before: usize) -> Option<(u64, BytesMut)> {
         let reply = match self.waiting.back_mut() {
             Some(Place::Ready(reply)) => {
@@ -297,12 +297,12 @@ impl ReplyOrder {
         self.held.len() == 1
     }
 
-    /// Lets the output that is held count as new, so that it is held or let go again.
+    /// Drops all holds, so that the reply gate judges the held output again.
     pub(crate) fn forget_holds(&mut self) {
         self.held.clear();
     }
 
-    /// Lets also those replies wait for `position` that are not output yet.
+    /// Makes the replies that are not in the output yet wait for the log `position` too.
     pub fn hold_waiting_until(&mut self, position: u64) {
         if !self.waiting.is_empty() {
             self.waiting_for = position;
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_stand_behind_the_newest_reply_that_is_known() {
+    fn out_of_band_messages_are_sent_after_the_newest_completed_reply() {
         let mut order = ReplyOrder::default();
         order.push_out_of_band(b"a");
         let zero = order.begin();
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn held_output_goes_when_the_log_is_durable_and_in_order() {
+    fn held_output_is_released_in_order_as_the_log_becomes_durable() {
         let mut order = ReplyOrder::default();
         order.push(BytesMut::from("a"));
         assert_eq!(order.sendable(), b"", "its turn is not over");

@@ -32,26 +32,26 @@ pub struct Session {
     pub replies: ReplyOrder,
     /// The database of its commands.
     pub(crate) selection: Selection,
-    /// The request whose reply it waits for, to be measured.
+    /// The request that awaits other shards, kept to measure its duration.
     pub(crate) waits: Option<Box<WaitingRequest>>,
     /// The session's subscriptions.
     pub(crate) subscribed: Subscribed,
-    /// What its newest output has to wait for.
+    /// The writes that the session's newest output has to wait for.
     pub(crate) dependencies: Dependencies,
-    /// The scopes that it has written before that output: `WAIT` counts their followers.
+    /// The scopes that the session wrote before its newest output. `WAIT` counts their followers.
     pub(crate) written_scopes: ScopeSet,
     pub(crate) forwarded: Forwarded,
     /// Every shard has read its connections since this session's input came.
     pub(crate) has_passed_barrier: bool,
     /// The session came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
-    /// Cleared while its input has to run request by request.
+    /// Whether the session's requests may be batched. False while they have to run one by one.
     pub(crate) may_batch: bool,
-    /// How many of its requests `INFO` has counted by their route.
+    /// How many of the session's requests the route statistics of `INFO` have counted.
     pub(crate) routed_requests: u64,
-    /// Why its input has come back from a batch that was not admitted, if it has.
+    /// Why a batch returned the session's requests without running them, if it did.
     pub(crate) handed_back: Option<crate::metrics::Route>,
-    /// The host wants it on another shard.
+    /// The host has asked to move the session to another shard.
     pub(crate) is_leaving: bool,
     /// Its next `EXEC` fails as if a watched key had changed.
     pub(crate) has_failed_watch: bool,
@@ -71,7 +71,7 @@ pub struct Session {
     pub(crate) queue: Option<Box<Queue>>,
     /// The session's `CLIENT TRACKING` state, if tracking is on.
     pub(crate) tracking: Option<Box<Tracking>>,
-    /// Its last `EXEC` may have mailed it messages, which precede later replies although it has unsubscribed.
+    /// The last `EXEC` may have published messages to this session. They precede later replies even if it has unsubscribed.
     pub(crate) has_own_mail: bool,
     /// Whether the session sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
@@ -79,11 +79,11 @@ pub struct Session {
     /// The keys it watches, whoever owns them.
     pub(crate) watched: BTreeSet<DatabaseKey>,
     pub(crate) watched_bytes: usize,
-    /// With how many bytes it counts towards `maxmemory-clients`, and whether as one that may be evicted.
+    /// The bytes counted towards `maxmemory-clients`, and whether the session was counted as evictable.
     pub(super) counted: (usize, bool),
     /// What the session waits for, if its last request blocks it.
     pub(crate) blocked: Option<Box<Blocked>>,
-    /// Counts it among the blocked while it waits for replicas or for the log.
+    /// Counts the session as blocked while it waits for replicas or for the log.
     pub(crate) awaits_replicas: Option<Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
@@ -122,7 +122,7 @@ pub struct Client {
     pub requests: u64,
     /// Full name of its last command (`config|get`).
     pub last_command: &'static str,
-    /// The request that is about to show its line (`CLIENT LIST`).
+    /// The size of the running `CLIENT LIST` or `CLIENT INFO` request, for the client's own line.
     pub asks: Option<AskingRequest>,
 }
 
@@ -154,10 +154,10 @@ pub(crate) struct SyncWish {
     /// The session is a replica of kevy, and its connection goes to this shard when the session
     /// ends.
     pub(crate) stream: Option<ShardId>,
-    /// Where its own clients connect. Without a host: the address of this connection.
+    /// The client port that the replica has announced. Its host defaults to the address of this connection.
     pub(crate) port: u16,
     pub(crate) host: Option<Box<str>>,
-    /// Whether fields of its hashes can have deadlines, if it has said so.
+    /// Whether the replica supports deadlines of hash fields, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
     /// The replica's probed version, if its handshake did not tell.
     pub(crate) version: Option<RedisVersion>,
@@ -298,7 +298,8 @@ impl Session {
         (host.trim_matches(['[', ']']).into(), self.sync.port)
     }
 
-    /// Notes that a `SELECT` was refused. A member that forwards has sent what follows without waiting, so that must not run.
+    /// Records that a `SELECT` was refused. A forwarding member has already pipelined later requests, which must not
+    /// run in the wrong database.
     pub(crate) fn refuse_selection(&mut self) {
         self.selection.is_refused = true;
         if self.forwarded.is_off {
@@ -306,7 +307,7 @@ impl Session {
         }
     }
 
-    /// Keeps a place in its replies, heeding `CLIENT REPLY`.
+    /// Reserves the place of a reply that comes later, respecting `CLIENT REPLY`.
     pub(crate) fn begin_reply(&mut self) -> u64 {
         match self.client.reply_mode {
             ReplyMode::On => self.replies.begin(),
@@ -359,7 +360,7 @@ impl Session {
         self.tracking.is_some() || self.is_monitor || self.has_own_mail || self.subscribed.any()
     }
 
-    /// Whether a request blocks it until there is something for it.
+    /// Whether the session waits in a blocking command.
     pub fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }

@@ -1,4 +1,4 @@
-//! Who listens to what, and how messages reach them.
+//! Pub/sub subscriptions and the delivery of messages.
 //!
 //! Every shard keeps the subscriptions of its own sessions. A process-wide directory counts them by shard, so a publisher knows
 //! its reply at once and mails the message only to shards with subscribers. There it is encoded once per protocol version.
@@ -41,7 +41,7 @@ pub struct Publication {
     pub message: Bytes,
     /// Whether `SPUBLISH` did it: it reaches subscribers of shard channels instead of the others.
     pub sharded: bool,
-    /// Of the shards' ports, only this one's subscribers get it: it is an event of a key under `[cluster] node_local`.
+    /// Set for a keyspace event under `[cluster] node_local`: subscribers on the ports of other shards do not get it.
     pub(crate) origin: Option<ShardId>,
     /// Another member with scopes has relayed it.
     pub(crate) is_from_member: bool,

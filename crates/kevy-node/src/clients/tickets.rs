@@ -24,12 +24,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 /// With so much mail behind an open ticket, no shard reads from clients.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
 
-/// The place of a letter among those of its batch.
+/// The sort key of a piece of mail within its batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     /// Where its request or key lies in the batch's input. For a blocked client that is served: where the serving unit ends.
     pub(super) offset: u32,
-    /// For such a client: the offset of the write that has made its key ready.
+    /// For a served blocked client: the offset of the write that made its key ready.
     pub(super) ready_at: Option<u32>,
 }
 
@@ -53,14 +53,14 @@ pub(super) struct Tickets {
 
 #[derive(Debug, Default)]
 struct Line {
-    /// One for each ticket from the first on.
+    /// One entry for each ticket whose mail is not posted yet, oldest first.
     places: VecDeque<Place>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Place {
-    /// The mail of the batch, once its ticket is closed.
+    /// The mail of the batch, once all of its parts have ended.
     own: Option<Vec<Letter>>,
     /// The mail of the units between this batch and the next.
     behind: Vec<Letter>,
@@ -71,7 +71,7 @@ struct Place {
 pub(crate) struct Aside(Vec<Letter>, Broadcasts);
 
 impl Line {
-    /// Counts letters that are about to wait at a place.
+    /// Counts mail that is about to wait for an earlier batch towards the backpressure limit.
     fn charge(&mut self, stores: &Stores, at: usize, letters: &[Letter]) -> &mut Place {
         let bytes =
             size_of::<Place>() + letters.iter().map(|of| of.mail.len_bytes()).sum::<usize>();
@@ -119,7 +119,7 @@ impl Clients {
         })
     }
 
-    /// A part with a ticket begins. What this shard has not posted belongs to later units.
+    /// Sets this shard's unposted mail aside before a batch part runs, since that mail belongs to later units.
     pub(crate) fn put_mail_aside(&mut self) -> Aside {
         self.post.position = Position::default();
         Aside(take(&mut self.post.outgoing), take(&mut self.broadcasts))
@@ -173,7 +173,7 @@ impl Clients {
             line.bytes -= place.bytes;
             let letters = place.own.into_iter().flatten().chain(place.behind);
             self.shared.mailboxes.post(env, stores, letters);
-            // Only now may a unit that finds no open ticket post without this lock.
+            // The counter advances only after posting, because a unit that sees no open ticket posts without taking this lock.
             tickets.first.fetch_add(1, SeqCst);
         }
         stores.backpressure().note(before, line.bytes, HELD_BYTES);
@@ -192,7 +192,7 @@ impl Clients {
     ) {
         self.set_dependencies(dependencies);
         if self.has_open_tickets() && !env.is_mutant(Mutation::OvertakingMail) {
-            // The number is read before the queues: a batch that is not found there has no earlier one.
+            // The next ticket number is read before the queues, so a batch that is queued afterwards cannot have a lower one.
             let tickets = &self.shared.tickets;
             let next = tickets.next.load(SeqCst);
             let follower = first_queued().map_or(next, |queued| queued.min(next));
@@ -216,7 +216,7 @@ impl Clients {
         }
     }
 
-    /// Lets the session's next replies wait for all mail that precedes the unit at work.
+    /// Holds the session's next replies until all mail that precedes the running unit has arrived.
     pub(crate) fn fence_replies(&mut self, session: &mut Session) {
         let fence = Mail::Fence(session.id, session.replies.begin_fence());
         self.mail(Address::Connection(session.id), fence);
@@ -228,7 +228,7 @@ impl Clients {
         };
         session.replies.lift_fence(number);
         let slot = session.slot;
-        // Such a session has only waited for its fences in order to end or to move.
+        // A session that is closing or moving was waiting only for its fences.
         if (session.is_input_closed || session.is_leaving) && !session.replies.has_fences() {
             self.resumed.push_back(slot);
         }

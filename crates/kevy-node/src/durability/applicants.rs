@@ -13,7 +13,7 @@ use kevy_replicate::psync::MOST_REPLICAS;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Numbers of these connections have this bit and none above it. The rest counts them.
+/// The highest bit in the number of a connection that probes a replica's version. The lower bits are a counter.
 const INQUIRY: u64 = 1 << 57;
 /// `PEXPIRETIME` came with Redis 7.0, and `HPERSIST` with 7.4.
 const QUESTIONS: &[u8] = b"*1\r\n$11\r\nPEXPIRETIME\r\n*1\r\n$8\r\nHPERSIST\r\n";
@@ -30,7 +30,7 @@ pub(crate) fn is_of_inquiry(number: u64) -> bool {
     number >> 57 == 1
 }
 
-/// The inquiries of one shard; at most [`MOST_REPLICAS`].
+/// The running version probes of one shard; at most [`MOST_REPLICAS`].
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
     open: Vec<Inquiry>,
@@ -41,7 +41,7 @@ pub(super) struct Inquiries {
 struct Inquiry {
     number: u64,
     applicant: ConnectionId,
-    /// Taken when the host is asked to connect.
+    /// The address to probe, until the host is asked to connect to it.
     address: Option<String>,
     connection: Option<ConnectionId>,
     until: Instant,
@@ -61,6 +61,7 @@ impl Durability {
     /// Whether the `PSYNC` of this session has to wait for its replica's version. The first call begins the inquiry.
     pub(crate) fn awaits_redis_version(&mut self, env: &Env, session: &Session) -> bool {
         let (wish, inquiries) = (&session.sync, &mut self.inquiries);
+        // No probe is made if the answer is known, or if the replica has announced no port to connect to.
         if wish.knows_field_deadlines.is_some() || wish.port == 0 || wish.version.is_some() {
             return false;
         }
@@ -132,7 +133,7 @@ impl Inquiries {
             .find(|inquiry| inquiry.number == number)
     }
 
-    /// Gives the applicants the results of the inquiries that are over. Returns the sessions that must be closed.
+    /// Passes the results of finished version probes to the waiting replicas. Returns the sessions that must be closed.
     pub(super) fn conclude(&mut self, now: Instant, clients: &mut Clients) -> Vec<Slot> {
         let mut ended = Vec::new();
         self.open.retain(|inquiry| {
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_errors_of_both_commands_tell_the_version() {
+    fn the_redis_version_is_inferred_from_the_errors_of_two_probe_commands() {
         let known = "-ERR wrong number of arguments for 'x' command\r\n";
         let (unknown, denied) = ("-ERR unknown command `X`\r\n", "-NOAUTH\r\n");
         for (answers, version) in [
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_doubles_up_to_a_minute_and_ends_with_a_success() {
+    fn the_pause_between_failed_syncs_doubles_up_to_a_minute_and_resets_on_success() {
         let (mut failed, address) = (FailedSyncs::default(), ("host".to_owned(), 1));
         let mut now = Instant::default();
         for seconds in [1, 2, 4, 8, 16, 32].into_iter().chain([60; 40]) {

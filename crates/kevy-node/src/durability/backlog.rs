@@ -13,7 +13,7 @@ impl Log {
         &self.journal
     }
 
-    /// Logs where in the stream the state is.
+    /// Logs the current replication position.
     pub(crate) fn append_position(&mut self, env: &Env, position: &Position) {
         self.journal
             .append_position(env.now().monotonic, Self::time_of_frame(env), position);
@@ -48,7 +48,7 @@ impl Log {
         self.journal.forget_backlog_before(position);
     }
 
-    /// A standalone server without a stream keeps a backlog only while a replica of its last run could resume. Once a cron.
+    /// A standalone server without a stream keeps a backlog only while a replica of its last run could resume. The cron calls this.
     pub(crate) fn trim_unstreamed_backlog(&mut self, env: &Env) {
         if self.is_streamed || !self.is_serving {
             return;
@@ -85,7 +85,7 @@ impl Durability {
         self.is_reading_backlog = true;
     }
 
-    /// A read has ended. Returns whether it was one of the backlog.
+    /// Handles a completed disk read. Returns whether it was a read of the backlog.
     pub(crate) fn end_backlog_read(&mut self) -> bool {
         std::mem::take(&mut self.is_reading_backlog)
     }

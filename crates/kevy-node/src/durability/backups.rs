@@ -44,7 +44,8 @@ impl Durability {
         Arc::strong_count(&self.shared.backup_seats) <= BACKUPS_MAX
     }
 
-    /// From now on the session gets `dump`, between two marks if it knows those. Then it ends, unless it is a replica's.
+    /// Starts sending `dump` to the session, between EOF marks if the client supports them. The session ends afterwards
+    /// unless it is a replica.
     pub(crate) fn begin_backup(&mut self, env: &mut Env, session: &mut Session, dump: Dump) {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
@@ -140,6 +141,7 @@ impl Backup {
             })?;
             self.send(env, session, bytes.into());
         } else if session.replies.len_bytes() == before {
+            // The output is full and has not shrunk, so the stall timer keeps running.
             let is_patient = now < since + STALL_MAX;
             return is_patient
                 .then_some(())
@@ -156,8 +158,9 @@ impl Backup {
         Ok(())
     }
 
-    /// Passes the next piece of the file on. A file that is held back leaves behind its length once it is complete. If it outgrows the
-    /// hard limit of the class `replica`, it leaves between marks after all, which `redis-cli` understands without having asked.
+    /// Sends the next piece of the file. For a client that expects the length first, the file is buffered until it is
+    /// complete. If it exceeds the hard output limit for replicas, it is sent between EOF marks instead, which
+    /// redis-cli always accepts.
     fn send(&mut self, env: &Env, session: &mut Session, piece: Bytes) {
         let Some(mut held) = self.held.take() else {
             return session.replies.push(piece.into());

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// How many bytes may wait for the reader before the walk pauses.
 pub(super) const WAITING_BYTES: usize = 1024 * 1024;
-/// How long a turn walks, unless turns are long anyway: then for a share of the time since the last walk, up to a limit.
+/// How long a dump runs in each turn. If turns are long anyway, it gets a bounded share of the time since its last step.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 const SHARE_OF_TIME: u32 = 4;
 const LONGEST_TIME_PER_TURN: Duration = Duration::from_millis(3);
@@ -37,7 +37,7 @@ pub(crate) struct DumpOptions {
     pub(crate) backlog_bytes: u64,
 }
 
-/// Keys have changed faster than their records were taken.
+/// Keys changed so fast that their saved old values exceeded the dump's buffer limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outrun;
 
@@ -51,7 +51,7 @@ pub(crate) struct Dump {
     /// For each database that is not in the file yet: its keys, and those with a deadline.
     sizes: BTreeMap<u32, (u64, u64)>,
     next_walk: Instant,
-    /// Stores in which a mutant begins only when the walk comes to them.
+    /// The stores in which the injected bug `StaggeredDump` starts the dump late.
     late: Vec<ShardId>,
 }
 

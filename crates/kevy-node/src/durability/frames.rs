@@ -41,7 +41,7 @@ pub(super) struct Unsettled {
     ages: VecDeque<(Instant, u64)>,
     /// The first and the last of `epochs` when the unstable keys were last published.
     told_keys: Option<(u64, u64)>,
-    /// Who is answered once the log is durable up to a position, in order.
+    /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
     spare: Vec<Closed>,
 }
@@ -54,7 +54,7 @@ struct LoggedEpoch {
     changes: Changes,
 }
 
-/// Effects, whose keys are looked for only if the log stalls.
+/// The effects of an epoch. Their keys are extracted only if the log stalls.
 #[derive(Debug, Default)]
 struct Changes {
     closed: Closed,
@@ -130,6 +130,7 @@ impl Log {
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
+        // Changes that were logged without the lanes settle together with the epoch that was open then.
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
@@ -148,6 +149,7 @@ impl Log {
             let entry = self.append_closed(env, &mut closed, &mut changes);
             self.stream(env, entry, Written::default());
         } else if !closed.is_empty() {
+            // Nobody else needs the entry, so it is encoded straight into the log's buffer.
             self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
         }
@@ -160,6 +162,7 @@ impl Log {
             changes,
         });
         if self.fsync == AppendFsync::Everysec {
+            // Commits that are close in time share one age, which keeps this queue short.
             match unsettled.ages.back_mut() {
                 Some((since, last)) if now < *since + AGE_RESOLUTION => *last = end,
                 Some(_) | None => unsettled.ages.push_back((now, end)),
@@ -262,7 +265,7 @@ impl Log {
         !self.unsettled.callers.is_empty()
     }
 
-    /// Answers those who wait for no more of the log than up to `position`.
+    /// Answers the callers that wait for a log position up to `position`.
     #[inline]
     pub(super) fn answer_callers(&mut self, position: u64) {
         while let Some((_, caller)) = self
@@ -274,7 +277,8 @@ impl Log {
         }
     }
 
-    /// Moves the watermark as far as the log and the replicas allow, and wakes the shards that wait for it.
+    /// Advances the epoch up to which replies may be sent, as far as the log and the replicas allow, and wakes the
+    /// waiting shards.
     pub(crate) fn settle(&mut self, env: &mut Env, stores: &Stores) {
         if std::mem::take(&mut self.wakes_member) {
             env.wake(ShardId(0));
@@ -286,7 +290,7 @@ impl Log {
             .pop_front_if(|(_, end)| *end <= stable)
             .is_some()
         {}
-        // A caller counts one answer from each shard, and this one is shard 0's.
+        // A caller expects one answer from each shard, and shard 0 gives this one.
         if env.id().0 == 0 {
             self.answer_callers(stable);
         }
@@ -315,6 +319,7 @@ impl Log {
         let is_overdue =
             self.fsync == AppendFsync::Everysec && self.unsettled.ages.front().is_some_and(is_old);
         let replicated = self.replicated.as_ref().map(Replicated::settled);
+        // Once a sync is overdue, only durable writes are acknowledged. That bounds the loss from a power failure.
         let here = if is_overdue {
             self.stable()
         } else if env.is_mutant(Mutation::ReplyBeforeWrite)
@@ -330,7 +335,7 @@ impl Log {
         replicated.map_or(here, |replicated| replicated.min(here))
     }
 
-    /// Whether the watermark may stand for long, because the log fails or replicas are missing.
+    /// Whether replies may be held for long, because the log fails or replicas are missing.
     #[inline]
     fn is_stalled(&self) -> bool {
         self.fault().is_some()

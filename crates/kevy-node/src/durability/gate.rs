@@ -13,11 +13,11 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) struct Gate {
     held: BTreeMap<Slot, VecDeque<Hold>>,
     next_number: u64,
-    /// The watermark or the lease may have moved.
+    /// Held output has to be checked again, because more epochs may have settled or the lease may have changed.
     is_due: bool,
 }
 
-/// A stretch of a session's output.
+/// A range of a session's output that the gate holds.
 #[derive(Debug)]
 struct Hold {
     number: u64,
@@ -51,7 +51,7 @@ impl Gate {
 }
 
 impl Durability {
-    /// The watermark or the lease may have moved.
+    /// Schedules a check of the held output, because more epochs may have settled or the lease may have changed.
     pub(crate) fn look_again(&mut self) {
         self.gate.is_due = true;
     }
@@ -85,7 +85,7 @@ impl Durability {
         self.gate.held.len() > 1 && self.is_always()
     }
 
-    /// Lets the new output of a session go, or wait. To be called once its turn is over. False if the session must be closed.
+    /// Releases or holds the new output of a session after its requests have run. Returns false if the session must be closed.
     pub(crate) fn gate_output(
         &mut self,
         env: &mut Env,

@@ -24,7 +24,7 @@ pub(crate) struct FileRead {
 #[derive(Debug, Default)]
 pub(super) struct History {
     archive: Option<Arc<Archive>>,
-    /// On shard 0: the reads that wait, and who waits for the one under way.
+    /// On shard 0: the queued file reads, each with its caller.
     reads: VecDeque<(Caller, FileRead)>,
     reader: Option<Caller>,
 }
@@ -70,7 +70,7 @@ impl Durability {
                 bytes: settings.history_max_size,
             };
             archive.set_limits(self.has_files().then_some(limits));
-            // A new log has no time before its first frame is written.
+            // A new log has no timestamp until its first frame is written.
             if self.has_files() && !self.is_starting() && archive.summary().oldest_time == 0 {
                 archive.wake();
             }
@@ -84,7 +84,7 @@ impl Durability {
             .then(|| self.own_log())
             .flatten()
             .and_then(|mut log| {
-                // Only durable frames are copied, and under this policy they might not be for long.
+                // A backup copies only durable frames, and under `appendfsync no` the next sync may be far off.
                 if log.fsync == AppendFsync::No {
                     log.request_sync();
                 }
@@ -109,7 +109,7 @@ impl Durability {
         }
     }
 
-    /// The next such read. Replicas, the scrub and a reload use the same task, and go first.
+    /// The next file read for a backup. Replicas, the scrub and a reload use the same task, and have priority.
     pub(crate) fn poll_file_read(&mut self) -> Option<DiskOperation> {
         let (
             caller,
@@ -135,7 +135,7 @@ impl Durability {
         })
     }
 
-    /// A read has ended. Returns whether it was one of these.
+    /// Handles a completed disk read. Returns whether it was a read for a backup.
     pub(crate) fn end_file_read(&mut self, result: &DiskResult) -> bool {
         let Some(caller) = self.history.reader.take() else {
             return false;

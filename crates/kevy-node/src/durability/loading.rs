@@ -26,10 +26,10 @@ use std::time::Duration;
 /// How often the progress of loading is logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a shard knows of the start.
+/// A shard's view of the progress of startup.
 #[derive(Debug)]
 pub(super) struct Start {
-    /// For each shard: it knows that the log is open.
+    /// For each shard, whether it knows that the log is open.
     ready: Vec<bool>,
     /// This shard knows that the log is open.
     is_open: bool,
@@ -67,7 +67,7 @@ enum Step {
     Load,
     /// The unsynced end of the log is written again.
     Rewrite,
-    /// What was read becomes durable: the process may have died before it was.
+    /// The loaded files are synced, since the last process may have died before it synced them.
     Settle,
     /// The torn tail is copied.
     SetAside,
@@ -80,7 +80,7 @@ enum Step {
 }
 
 impl Loading {
-    /// What shard 0 begins with, if there are files.
+    /// The initial loading state of shard 0, if the node has a log.
     pub(super) fn begin(config: &ShardConfig) -> Option<Box<Self>> {
         let files = config.journal.clone().filter(|_| config.id == ShardId(0))?;
         let now = config.now.monotonic;
@@ -146,7 +146,7 @@ impl Loading {
             .map_or_else(|| "the torn tail".into(), |piece| piece.file)
     }
 
-    /// Its loader, if the operation that has ended has read a piece of a file.
+    /// The loader, if the completed disk operation was a read for it.
     pub(crate) fn reader(&mut self) -> Option<&mut Loader> {
         matches!(self.step, Step::Survey | Step::Load).then_some(&mut self.loader)
     }
@@ -226,7 +226,7 @@ impl Durability {
         self.loading = Some(loading);
     }
 
-    /// An operation has ended that has not read a piece.
+    /// Handles a completed disk operation that was not a read for the loader.
     pub(crate) fn handle_loading(&mut self, env: &mut Env, result: &DiskResult) {
         let Some(loading) = &mut self.loading else {
             return;

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 /// How many bytes the log may hold back, for the disk or for shard 0, before clients are no longer read.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
 
-/// What an open node keeps for its log.
+/// The open log, with the state that replies and replication need.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Log {
@@ -28,7 +28,7 @@ pub(crate) struct Log {
     pub(super) snapshots: SnapshotControl,
     pub(super) reloads: Reloads,
     pub(super) fsync: AppendFsync,
-    /// What replies wait for of replicas, if they do.
+    /// The acknowledgements of replicas that replies wait for, if any are required.
     pub(super) replicated: Option<Replicated>,
     pub(super) unsettled: Unsettled,
     /// Operations of the journal that have not ended.
@@ -43,7 +43,7 @@ pub(crate) struct Log {
     pub(super) gives_up_at: Option<Instant>,
     /// Whether the disk was last reported to the election as unhealthy.
     is_sick: bool,
-    /// Its entries are replicated.
+    /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
     /// A replica is to get the next entry at once, so shard 0 is woken for every frame.
     pub(super) has_readers: bool,

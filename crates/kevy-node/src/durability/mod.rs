@@ -54,7 +54,7 @@ pub(crate) use walk::{Purpose, Walk, Walked};
 pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 pub use snapshots::{SaveKind, SaveReport};
 
-/// What the shard has to do for its log.
+/// A startup step that the shard has to take for the log.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// Tell the other shards that the log is open.
@@ -68,7 +68,7 @@ pub(crate) enum Event {
     Reply(Caller, Reply),
 }
 
-/// What all shards know of the log and the data directory.
+/// The state of the log and the data directory that all shards share.
 #[derive(Debug)]
 pub(crate) struct SharedLogs {
     log: shared_log::SharedLog,
@@ -76,7 +76,7 @@ pub(crate) struct SharedLogs {
     startup: Startup,
     saving: saving::Saving,
     scrubs: scrubbing::SharedScrubs,
-    /// Each backup under way has a clone.
+    /// Each running backup holds a clone, so the reference count shows how many there are.
     backup_seats: Arc<()>,
     failed_syncs: parking_lot::Mutex<applicants::FailedSyncs>,
 }
@@ -111,11 +111,11 @@ pub(crate) struct Durability {
     is_attending: bool,
     /// When this shard must poll the log again.
     log_deadline: Option<Instant>,
-    /// The changes of its store that it has added to the count of the node.
+    /// How many changes of this shard's store are already included in the node's count.
     counted_changes: u64,
     lock_count: Cell<u64>,
     walker: walk::Walker,
-    /// Who waits while the log is switched off.
+    /// The caller to answer once the log has been switched off.
     closing: Option<Caller>,
     /// The host's limit on the size of a file.
     largest_file_bytes: u64,

@@ -12,14 +12,14 @@ use kevy_proto::ids::ConnectionId;
 use kevy_proto::time::Instant;
 use parking_lot::{Mutex, MutexGuard};
 
-/// One such session.
+/// The session of one Redis or Valkey replica.
 #[derive(Debug)]
 pub(super) struct RedisReplica {
     connection: ConnectionId,
     slot: Slot,
     /// The generation of the feed that the replica follows.
     generation: u64,
-    /// Its address, until it has acknowledged something, which shows that it has loaded its dump.
+    /// The replica's address, kept until its first acknowledgement proves that it has loaded the dump.
     unproven: Option<(String, u16)>,
 }
 
@@ -60,7 +60,7 @@ impl Durability {
         sessions.map(|session| session.slot).collect()
     }
 
-    /// Takes the acknowledgements of Redis replicas and sends them more. Once a turn. Returns the
+    /// Takes the acknowledgements of Redis replicas and sends them more. Called once per turn. Returns the
     /// sessions that must be closed.
     pub(crate) fn drive_redis_replicas(
         &mut self,
@@ -129,7 +129,7 @@ impl RedisReplica {
             .filter(|of| of.id == self.connection)
     }
 
-    /// Records how its full sync has ended, once it has.
+    /// Records the outcome of the replica's full sync, once that is known.
     fn note_outcome(
         &mut self,
         env: &Env,

@@ -39,11 +39,11 @@ enum Step {
     Wanted,
     /// A snapshot is being taken. The number counts the snapshots completed before it.
     Saving(u64),
-    /// No snapshot may be under way.
+    /// The reload waits until no snapshot is running.
     Saved,
-    /// All keys are claimed.
+    /// The reload waits for its claim on all keys.
     Queued,
-    /// Nobody else uses the keys; the log is to become durable.
+    /// The claim is held, and the reload waits for the log to become durable.
     Settling,
     Reading(Box<Reading>),
     /// A piece is being applied.
@@ -54,12 +54,12 @@ enum Step {
 pub(crate) struct Reading {
     pub(crate) loader: Loader,
     is_busy: bool,
-    /// The survey is over.
+    /// The first pass over the files, which only checks them, is over.
     is_loading: bool,
 }
 
 impl Reading {
-    /// Whether its pieces bring effects. The survey before that brings none.
+    /// Whether this is the second pass, which yields effects. The first only checks the files.
     pub(crate) fn is_loading(&self) -> bool {
         self.is_loading
     }
@@ -82,7 +82,7 @@ impl Reading {
 }
 
 impl Log {
-    /// Wants the files to be read; `caller` is told 1 if that failed.
+    /// Requests a reload from disk. `caller` is answered with 1 if it fails.
     pub(crate) fn want_reload(&mut self, saves: bool, caller: Caller) {
         self.reloads.push_back(Reload {
             caller,
@@ -92,7 +92,7 @@ impl Log {
         });
     }
 
-    /// Whether somebody wants the files to be read.
+    /// Whether a reload is requested or running.
     pub(crate) fn is_reloading(&self) -> bool {
         !self.reloads.is_empty()
     }
@@ -140,7 +140,7 @@ impl Log {
         self.events.push(Event::Claim(Waiting::Reload(id)));
     }
 
-    /// No command runs any more, and all commits are in the log.
+    /// Begins the reload. Commands must have stopped, and all commits must be in the log.
     pub(crate) fn begin_reload(&mut self) {
         if let Some(reload) = self.reload_mut() {
             reload.step = Step::Settling;
@@ -180,7 +180,7 @@ impl Log {
         }
     }
 
-    /// A piece has been read. [`Log::go_on_reading`] or [`Log::end_reload`] must follow.
+    /// Takes the reader out after a disk read. [`Log::go_on_reading`] or [`Log::end_reload`] must follow.
     pub(crate) fn take_reading(&mut self) -> Option<Box<Reading>> {
         let reload = self.reload_mut()?;
         match std::mem::replace(&mut reload.step, Step::Applying) {
@@ -197,7 +197,8 @@ impl Log {
         }
     }
 
-    /// The loader has taken a piece. Returns whether all was read, and is the present state.
+    /// Continues after the loader has consumed a read. Returns whether the files are read completely and still hold the
+    /// current state.
     pub(crate) fn go_on_reading(
         &mut self,
         mut reading: Box<Reading>,

@@ -12,10 +12,10 @@ use kevy_member::group::{Feeds, Written};
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
-/// What is logged and not on enough replicas.
+/// Tracks the logged entries that too few replicas have acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Replicated {
-    /// Where the log ended behind an entry of the stream, and when it was logged; in order.
+    /// The unacknowledged entries in order, each with its end in the log and the time it was logged.
     waiting: VecDeque<Waiting>,
     /// The log position after the last entry that is on enough replicas.
     up_to: u64,
@@ -41,14 +41,14 @@ impl Replicated {
         self.abandoned > 0
     }
 
-    /// No failover can undo the entries up to `offset`.
+    /// Makes abandoned writes up to `offset` readable, since no failover can undo them any more.
     fn show_abandoned(&mut self, offset: u64) {
         if let Some(last) = self.abandoned.checked_sub(1) {
             self.settle(offset, self.waiting[last].end);
         }
     }
 
-    /// Up to where what is logged is on enough replicas.
+    /// The log position up to which enough replicas have all entries.
     pub(super) fn settled(&self) -> u64 {
         if self.waiting.is_empty() {
             u64::MAX
@@ -72,7 +72,7 @@ impl Replicated {
 }
 
 impl Log {
-    /// The last entry of the log is the last of the stream. Its commits have written this much to the feeds of scopes.
+    /// Makes replies to the newest log entry wait for replicas, and records what it wrote to the feeds of scopes.
     pub(super) fn await_replicas(&mut self, env: &Env, written: Written) {
         let waiting = Waiting {
             end: self.end(),
@@ -138,7 +138,7 @@ impl Log {
             .is_some_and(|due| due <= env.now().monotonic)
     }
 
-    /// On any shard: lets what needs only the lease go on, so that it does not wait for shard 0.
+    /// Releases the writes that need only the lease. Any shard may call this, so they need not wait for shard 0.
     pub(crate) fn note_leased(&mut self, env: &Env, lease: Lease) {
         let needs_no_replica = env.settings().replication.min_replicas_to_write == 0;
         if needs_no_replica

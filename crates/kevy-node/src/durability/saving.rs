@@ -1,4 +1,4 @@
-//! What all shards know of saving without a log, and what that needs of the host.
+//! The shared state of RDB saves, and the host's interface to the data directory.
 
 use super::{Durability, SaveKind, SaveReport};
 use crate::base::{Env, ShardConfig};
@@ -29,8 +29,8 @@ pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
     fn dump_file(&self) -> &str;
 
-    /// Makes the directory this process's, unless it is, and lists it. A log that is in it afterwards holds nothing that the
-    /// server has not seen.
+    /// Locks the directory for this process if necessary, and lists it. Any log that remains in it holds nothing that
+    /// the server has not loaded.
     ///
     /// # Errors
     /// Why it cannot be used, for the operator.
@@ -61,7 +61,7 @@ pub(crate) struct Saving {
 pub(crate) struct SaveStatus {
     /// When the data was last on disk as a whole, in Unix seconds; at first the start of the process.
     pub(crate) last_save_seconds: i64,
-    /// The changes that all stores had counted then.
+    /// The total change count of all stores at the last save.
     pub(crate) changes_saved: u64,
     pub(crate) saves: u64,
     pub(crate) has_failed: bool,

@@ -1,4 +1,4 @@
-//! Paces the scrub, and answers the damage that it finds with a snapshot from memory.
+//! Paces the scrub, which checks the files in the background. Damaged files are replaced by a snapshot from memory.
 
 use super::{Durability, SaveKind};
 use crate::base::{Env, NodeEvent};
@@ -46,7 +46,7 @@ impl Scrubbing {
 impl Durability {
     /// Lets the scrub read its share for `interval`, and asks for the snapshot that it needs. Called by the cron.
     pub(crate) fn pace_scrub(&mut self, env: &Env, interval: Duration) {
-        // A log that is being switched on or off has no layout.
+        // While the log is being switched on or off there is no layout file to check.
         let counts = !self.saves_dumps() && !self.is_closing();
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
         let log = (self.is_owner && counts)

@@ -33,11 +33,11 @@ const UNSTREAMED_BYTES: usize = 1024 * 1024;
 /// The log of the node.
 #[derive(Debug, Default)]
 pub(super) struct SharedLog {
-    /// Set while it is open.
+    /// `Some` while the log is open.
     log: CachePadded<Mutex<Option<Log>>>,
     /// Facts that seldom change, as of the last time that the lock was released.
     state: AtomicU8,
-    /// Whether a write is under way, and whether its shard has to collect for others afterwards.
+    /// Whether a log write is running, and whether its shard must then collect the commits of other shards.
     writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
     /// The changes of all stores, and what their derived effects have read, as of each shard's last cron.
@@ -198,7 +198,7 @@ impl Durability {
             .then(|| fault().or_else(|| self.startup_fault().cloned()))?
     }
 
-    /// This shard has collected commits, or has learned that an operation has ended.
+    /// Makes this shard poll the log, after it has collected commits or a disk operation has completed.
     #[inline]
     pub(crate) fn attend_log(&mut self) {
         self.is_attending = true;
@@ -219,7 +219,7 @@ impl Durability {
     /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
-        // The shard that has used the log last sees to its next write or sync, because shard 0 may be in a slow command.
+        // The shard that used the log last starts its next write or sync, because shard 0 may be in a slow command.
         if !(self.is_owner || self.is_attending || self.log_deadline.is_some_and(|at| at <= now)) {
             return None;
         }
@@ -244,7 +244,7 @@ impl Durability {
         } else if self.is_owner {
             self.log_deadline = log.disk_deadline();
         } else {
-            // A deadline that has passed is shard 0's, such as that for another attempt to begin a segment.
+            // Overdue deadlines, such as a retry to open a segment, are left to shard 0.
             self.log_deadline = log.journal.deadline().filter(|at| *at > now);
         }
         operation
@@ -256,7 +256,7 @@ impl Durability {
         self.log_deadline
     }
 
-    /// Adds what this shard's latched store has changed to the counts of the node. Once a cron.
+    /// Adds what this shard's latched store has changed to the counts of the node. The cron calls this.
     pub(crate) fn count_changes(&mut self, store: &mut Store) {
         let shared = &self.shared.log;
         let before = std::mem::replace(&mut self.counted_changes, store.changes());

@@ -101,7 +101,7 @@ impl SnapshotControl {
 }
 
 impl Log {
-    /// Wants a snapshot; `caller` is told when it has ended.
+    /// Requests a snapshot. `caller` is answered when it has ended.
     pub(crate) fn want_snapshot(&mut self, kind: SaveKind, caller: Option<Caller>) {
         let control = &mut self.snapshots;
         if control.wanted.is_none() {
@@ -139,15 +139,15 @@ impl Log {
         self.snapshots.wanted.filter(|_| may_begin)
     }
 
-    /// The snapshot that was wanted is about to begin.
+    /// Takes the pending snapshot request, just before the snapshot begins.
     pub(crate) fn take_due_snapshot(&mut self) -> Option<SaveKind> {
         let kind = self.due_snapshot()?;
         self.snapshots.wanted = None;
         Some(kind)
     }
 
-    /// Begins to write what `walk` brings: the state behind the log's end, after so many `changes`.
-    /// `position` is that state's replication position.
+    /// Starts to write `walk` to a snapshot file, which holds the state at the current end of the log. `position` is
+    /// that state's replication position.
     pub(crate) fn begin_saving(
         &mut self,
         env: &Env,
@@ -167,7 +167,7 @@ impl Log {
 
     /// Lets the journal adopt its snapshot once that is durable. It holds the state after so many `changes`.
     pub(crate) fn note_saving(&mut self, env: &Env, kind: SaveKind, changes: u64) {
-        // The segment before it is synced first, and the log has nothing that recovery could drop.
+        // The snapshot is settled at once: the preceding segment is synced first, and recovery can drop nothing from it.
         if let Some(number) = self.journal.snapshot_number() {
             self.journal.settle_snapshot(number);
         }
@@ -188,7 +188,7 @@ impl Log {
         }
     }
 
-    /// The log is ending: no snapshot is taken, and who waits for one is told that it failed.
+    /// Cancels all snapshots because the log is closing, and reports the failure to waiting callers.
     pub(super) fn cancel_snapshots(&mut self) {
         self.journal.abandon_snapshot();
         let control = &mut self.snapshots;
@@ -198,7 +198,7 @@ impl Log {
         self.events.extend(control.callers.drain(..).map(failure));
     }
 
-    /// Puts what the walk has brought into the file, as far as that takes it.
+    /// Moves effects from the walk into the snapshot file while it accepts more.
     pub(crate) fn write_entries(&mut self) {
         while self.journal.wants_entries()
             && let Some(walk) = &self.snapshots.walk
@@ -350,7 +350,7 @@ impl Log {
         let Some(fault) = fault.filter(|_| now + LAST_RETRY >= until + LOG_GRACE) else {
             return false;
         };
-        // Counted from here, so that a process that stood still through its grace period tries once more.
+        // The last retry is timed from now, so that a process that was suspended during its grace period still tries once more.
         if now < *self.gives_up_at.get_or_insert(now + LAST_RETRY) {
             return false;
         }

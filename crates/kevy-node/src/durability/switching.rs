@@ -7,8 +7,8 @@ use kevy_log::{Files, Journal, JournalConfig, Manifest, Survey, SyncPolicy};
 use kevy_proto::ids::ShardId;
 
 impl Durability {
-    /// Logs this shard's commands from now on. Shard 0 begins an empty log, which lacks the keys, and so must not count before a
-    /// snapshot has taken the place of its beginning.
+    /// Starts to log this shard's commands. Shard 0 opens an empty log, which is valid only once a snapshot has added
+    /// the existing keys.
     pub(crate) fn begin_log(&mut self, env: &mut Env, generation: u64, run: u64) {
         self.has_log = true;
         env.settings_mut().persistence.aof = true;

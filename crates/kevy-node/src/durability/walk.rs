@@ -22,9 +22,9 @@ use std::time::Duration;
 const ENTRIES_PER_STEP: usize = 64;
 /// How long a turn walks, unless turns are long anyway.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
-/// How many times as long a walk for a file then leaves the shard to its clients.
+/// After a step for a snapshot file, the shard serves clients for this multiple of the step's duration.
 const REST_FACTOR: u32 = 3;
-/// By how much long turns stretch that time at most.
+/// The largest factor by which long turns extend the walk's time per turn.
 const STRETCH_MAX: u32 = 128;
 /// How many steps a turn takes at most in [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
@@ -35,13 +35,13 @@ const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
 /// How many buffers are kept for reuse, and the most effects of one. A new buffer would grow through many size classes.
 const SPARE: (usize, usize) = (16, 64 * 1024);
-/// What clients change ahead of the walk waits in the store. Under `maxmemory` its limit is this part of the keys' memory, and at
-/// least so many bytes. At the limit clients are no longer read.
+/// The limit under `maxmemory` on old values that a store keeps for the snapshot, as a divisor of the keys' memory and
+/// a minimum in bytes. At the limit, clients are no longer read.
 const TIGHT_LIMIT: (usize, usize) = (256, 512 * 1024);
-/// The same without `maxmemory`.
+/// As `TIGHT_LIMIT`, without `maxmemory`.
 const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
 
-/// What all shards know of the walk.
+/// The state of the running snapshot that all shards share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedWalk {
     /// Counts the beginnings and ends of walks. It changes under the queue's lock.
@@ -54,7 +54,7 @@ struct Queue {
     steps: VecDeque<Effects>,
     bytes: usize,
     spare: Vec<Effects>,
-    /// How many stores have not been walked to their end, and the keys of the others.
+    /// How many stores the snapshot has not finished yet, and the number of keys in the finished ones.
     left: usize,
     keys: u64,
     is_gone: bool,
@@ -63,13 +63,13 @@ struct Queue {
     data_bytes: u64,
 }
 
-/// Who gets the effects.
+/// The destination of a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Purpose {
     #[default]
     File,
     Replicas,
-    /// Some of them read no compressed blocks.
+    /// Replicas of which at least one cannot read compressed blocks.
     PlainReplicas,
 }
 
@@ -77,19 +77,19 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct Walk(Arc<SharedWalk>);
 
-/// What a walk has brought.
+/// The result of polling a running snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Walked {
     /// The effects of one step.
     Step,
     Nothing,
-    /// All effects were taken, for so many keys.
+    /// The snapshot is complete, and has this many keys.
     Complete(u64),
     /// All keys were removed, so nobody needs this snapshot.
     Gone,
 }
 
-/// One shard's part in walks.
+/// One shard's state for snapshotting its own store.
 #[derive(Debug, Default)]
 pub(super) struct Walker {
     /// The number of the walk when the shard last looked at its store.
@@ -103,9 +103,9 @@ pub(super) struct Walker {
     is_paused: bool,
     /// The queue is full, and the store is at its limit.
     is_full: bool,
-    /// It takes memory, so it lasts only as long as a walk.
+    /// The compressor is dropped after each snapshot to free its memory.
     compressor: Option<Compressor>,
-    /// A count of the work for clients, as of the last stint.
+    /// The count of work done for clients, as of the last turn that advanced the snapshot.
     served: u64,
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct Stint {
     began: Instant,
     time: Duration,
     steps_left: usize,
-    /// No client has needed the shard since the last one.
+    /// The shard has served no client since it last advanced the snapshot.
     is_idle: bool,
 }
 
@@ -187,7 +187,7 @@ impl SharedWalk {
             .filter(|id| only.is_none_or(|only| only == *id))
         {
             let store = stores.get(id);
-            // Its owner may not have seen the end of the last walk yet.
+            // The store's shard may not have noticed yet that the previous snapshot ended.
             store.keyspace.abandon_snapshot();
             queue.data_bytes += store.keyspace.used_bytes() as u64;
             if purpose == Purpose::File {
@@ -232,7 +232,8 @@ impl Durability {
         has_changed.then(Instant::default).or(self.walker.due)
     }
 
-    /// Whether that is now. A walk that waits for room looks in every turn, because clients may have reached the store's limit.
+    /// Whether the snapshot needs a step now. A paused one is checked in every turn, because writes may have filled the
+    /// store's buffer.
     #[inline]
     pub(crate) fn is_walk_due(&self, now: Instant) -> bool {
         self.walker.is_paused || self.walk_deadline().is_some_and(|at| at <= now)
@@ -248,8 +249,8 @@ impl Durability {
         self.walker.last_turn = took;
     }
 
-    /// This turn's share. It grows with the turns, which keeps the walk's part of the time when clients make them long.
-    /// `served` changes whenever the shard works for a client.
+    /// Computes the snapshot's time budget for this turn. It grows with the length of turns, so that load cannot starve
+    /// the snapshot. `served` changes whenever the shard works for a client.
     pub(crate) fn begin_stint(&mut self, env: &Env, served: u64) -> Stint {
         let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
         let stretch = (self.walker.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX);
@@ -279,7 +280,7 @@ impl Durability {
             walker.leave(store);
             return false;
         }
-        // While the walk pauses, what clients touch is still written ahead.
+        // Even while the walk is paused, the old values of keys that clients change are buffered.
         walker.is_paused = queue.bytes >= QUEUED_BYTES;
         walker.is_full =
             walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
@@ -328,11 +329,12 @@ impl Walker {
         self.compressor = None;
     }
 
-    /// Counts a step. Returns whether the stint has room for another.
+    /// Counts a step. Returns whether this turn's budget allows another.
     fn pace(&mut self, env: &Env, stint: &mut Stint, rests: bool) -> bool {
         let clock = env.clock();
         let took = clock.saturating_since(stint.began);
-        // A step with much that was written ahead takes long, and as much would gather again during as long a rest.
+        // The rest is capped: a step that drains many buffered values is slow, and as many would pile up again during
+        // an equally long rest.
         let rest = took.min(2 * stint.time) * REST_FACTOR;
         self.due = Some(if rests && took >= stint.time {
             clock + rest

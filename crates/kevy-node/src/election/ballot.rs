@@ -34,7 +34,7 @@ impl fmt::Display for BallotError {
 
 impl std::error::Error for BallotError {}
 
-/// Reads what this node remembers. A file that cannot be understood is renamed, for whoever looks for the reason.
+/// Reads the stored epoch and vote. A damaged file is renamed and kept for diagnosis.
 ///
 /// # Errors
 /// If the node must not start.
@@ -62,7 +62,7 @@ pub async fn read_ballot(disk: &mut impl Disk) -> Result<Memory, BallotError> {
 }
 
 impl Elector {
-    /// The ballot is to become durable.
+    /// Schedules the ballot to be written to disk.
     pub(super) fn write_ballot(&mut self, ballot: Ballot, at: kevy_proto::time::Instant) {
         self.ballot = Writing::Due(ballot, at);
     }

@@ -8,9 +8,8 @@ use kevy_proto::election::{NodeId, ShardPosition};
 use kevy_proto::replication::{Epoch, History, HistoryId};
 use kevy_proto::time::Instant;
 
-/// After a first scope was taken back, the last primary may have writes that no other member has:
-/// it accepted them until its lease ended. The others give it this many times `down_after` to come
-/// back.
+/// After a group goes back from scopes to elections, the last primary may have writes that no other member has: it
+/// accepted them until its lease ended. The others wait for it for this multiple of `down_after`.
 const TAKE_BACK_PATIENCE: u32 = 12;
 
 #[derive(Debug)]
@@ -22,7 +21,7 @@ pub(super) struct Bootstrap {
     unrelated: Vec<NodeId>,
     /// False only if this run has seen the group form without data.
     may_have_data: bool,
-    /// A first scope was taken back, and this member knows no primary yet: since when it has not heard a member with scopes.
+    /// Set after a return from scopes to elections, until a primary is known: when a member with scopes was last heard.
     taken_back: Option<Instant>,
     has_reported_scopes: bool,
 }
@@ -81,8 +80,8 @@ impl Elector {
             && self.may_be_behind()
     }
 
-    /// Whether this member must not run for election, because a first scope was taken back and the
-    /// last primary may have more.
+    /// Whether this member must not run for election, because the group has returned from scopes and the last primary
+    /// may have newer writes.
     pub(super) fn awaits_last_primary(&self) -> bool {
         self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
     }
@@ -129,7 +128,7 @@ impl Elector {
             }
         }
         holders.retain(|(_, branches)| !branches.is_empty());
-        // A candidate announces no branches any more, and that may be read before its epoch.
+        // A candidate stops announcing its history, and that announcement may arrive before its new epoch does.
         bootstrap.may_have_data = !are_all_heard || !holders.is_empty() || is_anyone_ahead;
         let are_related = holders.iter().all(|(_, one)| {
             holders

@@ -13,7 +13,7 @@ impl Elector {
         &self.links
     }
 
-    /// The links, to report one that has begun or ended.
+    /// The links to other members, so that the caller can report a connect or a disconnect.
     pub(crate) fn links_mut(&mut self) -> &mut Links {
         self.has_news = true;
         &mut self.links

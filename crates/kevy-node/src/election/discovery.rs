@@ -18,7 +18,7 @@ impl Elector {
         let (token, now) = (announcement.keep_alive, cx.env.clock());
         cx.env.keep_alives().hear(from, token, now);
         if self.discovery.hear(from, announcement) == Some(self.epoch()) && self.leads() {
-            // The client was answered by the member that it asked.
+            // The result is ignored, because the member that got the client's request has already replied.
             _ = self.hand_over_to_best(cx);
         }
     }

@@ -201,6 +201,7 @@ impl Elector {
             return;
         }
         self.probe(self.membership.own().id, since, now);
+        // Only an answer to a round since the shutdown began proves that a follower is still alive.
         let ready = self
             .followers()
             .find(|(at, position, _)| *at >= since && *position >= position_of(self.position));

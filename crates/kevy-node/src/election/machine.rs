@@ -1,4 +1,4 @@
-//! The group's machine with its one domain, and what the rest of the node asks of it.
+//! Wraps the election state machine of a group without scopes, and answers the node's queries about it.
 
 use super::Elector;
 use super::misplaced::Misplaced;
@@ -82,8 +82,7 @@ impl Elector {
         self.domain().status_of(self.members(), index)
     }
 
-    /// The log position of a member. Data to which no primary has written is not the group's,
-    /// unless its member is trusted.
+    /// The log position of a member. Data that no elected primary has written to counts only if the member is trusted.
     pub(super) fn position_at(&self, index: usize) -> Option<Position> {
         let status = self.status(index)?;
         let is_foreign = |position: &Position| {

@@ -18,7 +18,7 @@ pub(super) struct Misplaced {
 }
 
 impl Misplaced {
-    /// Withdraws the trust from a ballot that was `owner`'s. Returns `None` if it vouched for nothing anyway.
+    /// Marks a ballot that belonged to `owner` as untrusted. Returns `None` if it was not trusted anyway.
     pub(super) fn new(owner: NodeId, ballot: &mut Ballot) -> Option<Self> {
         tracing::warn!(
             "This member's data directory is a copy of {owner}'s, or their volumes are swapped. It does not vote until it has caught up, or has heard all members. Check which volume each member has"
@@ -35,6 +35,7 @@ impl Elector {
         let Some(mut misplaced) = self.misplaced.take() else {
             return;
         };
+        // Without a primary to catch up with, the best position among all members is the target.
         if misplaced.best.is_none() && self.starts_until <= now && self.primary().is_none() {
             misplaced.best = self.best_of_all();
         }

@@ -84,7 +84,7 @@ pub(crate) struct Elector {
     /// The election has received input since it last advanced.
     has_news: bool,
     advance_at: Instant,
-    /// What the machine had decided when steps were last planned.
+    /// The election's decisions as of the last planning of steps.
     planned: Planned,
     /// This member must not run for election yet.
     is_held: bool,
@@ -106,15 +106,15 @@ pub(crate) struct Elector {
     has_fetched: bool,
     /// Since when this member has been partially synced without a primary.
     stranded_since: Option<Instant>,
-    /// Where the log was when the keys were last shown; `None` while they are.
+    /// The log position at which a full sync stopped reads. `None` while the node serves them.
     hidden_at: Option<ShardPosition>,
     handover: Option<handover::Handover>,
     /// This member sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
-    /// What the shards know of the lease.
+    /// The end of the lease as last sent to the shards.
     told_lease: Option<Instant>,
     told_voters: Vec<NodeId>,
-    /// How many changes of the keep-alives' contacts were taken.
+    /// The change count of the keep-alive contacts when they were last read.
     contacts_seen: u64,
     discovery: Discovery,
     identity: Identity,
@@ -205,7 +205,7 @@ impl Elector {
         })
     }
 
-    /// Reads the clock for the machine, which first learns what keep-alives have promised until then.
+    /// Reads the clock for the election, after passing it the promises that keep-alives have made up to that time.
     fn now(&mut self, env: &Env) -> Instant {
         let now = env.clock();
         for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {
@@ -277,7 +277,7 @@ impl Elector {
         );
     }
 
-    /// The log has come further.
+    /// Records that the log has advanced.
     pub(crate) fn note_reached(&mut self, env: &Env, position: ShardPosition) {
         if std::mem::replace(&mut self.position, position) != position {
             self.domain_mut().note_progress(env.clock());

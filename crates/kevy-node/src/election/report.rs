@@ -16,7 +16,7 @@ pub(super) fn publish(env: &Env, effect: &Effect) {
     env.emit(NodeEvent::Election(effect));
 }
 
-/// An event of the machine, as observers get it.
+/// Converts an election event into the effect that observers get.
 pub(super) fn effect_of(event: Event) -> Option<Effect> {
     Some(Effect::Report(match event {
         Event::Stood(term) => return Some(Effect::BecameCandidate { epoch: Epoch(term) }),

@@ -24,12 +24,13 @@ pub(crate) struct ElectionState {
     /// When the next report of the position is due, if one is pending.
     tell_at: Option<Instant>,
     told_at: Option<Instant>,
-    /// While the member needs a resync: how far its synced log is; and a later position, with the end of the log behind it.
+    /// While the member needs a resync: its durable position, and a later position with the log offset that must be
+    /// synced for it.
     synced: ShardPosition,
     syncing: Option<(ShardPosition, u64)>,
     /// The member is catching up, so every change of position is reported at once.
     is_pursuing: bool,
-    /// On shard 0, once the data is loaded.
+    /// The election, which runs on shard 0 once the data is loaded.
     elector: Option<Box<Elector>>,
 }
 
@@ -185,7 +186,7 @@ impl ElectionState {
         if self.syncing.is_none() && self.synced != position {
             log.request_sync();
             self.syncing = Some((position, log.end()));
-            // Nothing may be left to sync, and then no turn would follow.
+            // Check at once: if the log is already synced, no completion would trigger another turn.
             if log.end() <= log.stable() {
                 (self.synced, self.syncing) = (position, None);
             }

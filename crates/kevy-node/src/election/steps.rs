@@ -204,7 +204,7 @@ impl Elector {
         }
     }
 
-    /// Begins the next step, if none is under way; whether something was begun.
+    /// Begins the next step unless one is running. Returns whether it began one.
     pub(super) fn begin_next_step(&mut self, cx: &mut Context<'_>) -> bool {
         let (is_changing, now) = (cx.replication.is_changing(), cx.env.now().monotonic);
         if is_changing || self.doing.is_some() {
@@ -261,10 +261,10 @@ impl Elector {
                 cx.replication.take_next(ShardMessage::Seal(ballot.epoch));
             }
             Some(Step::Lead(epoch) | Step::Follow(_, epoch)) => {
-                // The node has stopped for this epoch. Another ballot of this epoch must not stop
-                // it again: nobody would tell it to go on.
+                // The node has already stopped for this epoch. Another ballot of the same epoch must not stop it again,
+                // since nothing would resume it.
                 self.sealed = self.sealed.max(epoch);
-                // Only now do others hear of a new primary, because followers and clients would have come too early.
+                // The new primary is announced only now, so that followers and clients do not connect before it is ready.
                 if self.epoch() == epoch && self.domain().duty() == Duty::Open {
                     let (domain, members) = self.group.domain_mut(0);
                     domain.open(

@@ -56,7 +56,7 @@ pub(crate) struct Exec {
     /// For replies of the node's own commands; kept to reuse the allocation.
     reply: BytesMut,
     plan: kevy_engine::executor::Plan,
-    /// On whose behalf the command at work runs.
+    /// The connection on whose behalf the current command runs.
     asker: Asker,
     parking: admit::parking::Parking,
     batches: batch::Batches,
@@ -64,9 +64,9 @@ pub(crate) struct Exec {
     renames: run::renames::Renames,
     dry_runs: crate::scripting::DryRunVm,
     upstream: run::upstream::Applier,
-    /// How long the member has worked on keys in this turn.
+    /// The time spent in this turn on reading and applying the keys of scopes.
     member_time: std::time::Duration,
-    /// On shard 0: what the shards were last told of the node: whether it streams, and whether no key may expire.
+    /// On shard 0: the state last broadcast to the shards: whether the node replicates, and whether expiry is suspended.
     node_state: (bool, bool),
     mutants: run::mutants::Mutants,
 
@@ -83,9 +83,9 @@ pub(crate) struct Exec {
     expiry_backlog: Option<usize>,
     /// No command on keys is admitted any more.
     is_stopped: bool,
-    /// The script at work is slow.
+    /// The running script is slow.
     is_busy: bool,
-    /// The shard is in the middle of something else, and only answers clients because a script is slow.
+    /// The shard is serving clients from within a slow script, or while it waits for one.
     is_attending: bool,
     /// The planned command runs here even if it came to the port of another shard.
     serves_all_slots: bool,

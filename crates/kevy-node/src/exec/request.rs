@@ -28,7 +28,7 @@ const SLICE_BYTES: usize = 1024 * 1024;
 /// The largest buffer that is kept for the next reply.
 const KEPT_REPLY_BYTES: usize = 1024;
 
-/// Where the turn of one pipeline ends.
+/// The limits of one pipeline's time slice.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slice {
     end: Instant,
@@ -36,7 +36,7 @@ pub(super) struct Slice {
 }
 
 impl Shard {
-    /// A command is about to run of which only the name is known. Subcommands are not counted then.
+    /// Starts timing a command of which only the name is known, so subcommands are not told apart.
     pub(super) fn measure_by_name(&mut self, name: &str) {
         let index = self.commands.position(name.as_bytes());
         self.metrics
@@ -156,7 +156,7 @@ impl Shard {
         position
     }
 
-    /// In the middle of a script, the latches and the time stay those of the script.
+    /// Prepares to run a session's input. During a slow script, the script's latches and time are left unchanged.
     #[inline]
     fn begin_input(&mut self, session: &mut Session) {
         session.routed_requests = session.client.requests;
@@ -348,7 +348,7 @@ impl Shard {
             }
             Handler::Node(command) => {
                 self.execute_on_node(session, command.run, args);
-                // Only the subcommands of `CLIENT` do not use up `CLIENT CACHING`.
+                // Any command but `CLIENT` resets the `CLIENT CACHING` flag.
                 if session.tracking.is_some() && !args.at(0).eq_ignore_ascii_case(b"client") {
                     session.forget_caching();
                 }
@@ -392,6 +392,7 @@ impl Shard {
         } else if session.client.readonly && command.flags.contains(Flags::RUNS_SCRIPT) {
             self.run_script_or_redirect(session, call);
         } else if session.replies_at_once() {
+            // No earlier reply is outstanding, so this one is written straight to the output.
             let may_attach = self.exec.allows_attachments;
             self.run_planned(Call { may_attach, ..call }, session.replies.output_mut());
             session.replies.attach(&mut self.exec.attachments);

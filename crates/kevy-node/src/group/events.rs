@@ -3,7 +3,7 @@
 use super::{GroupView, MemberView};
 use std::sync::Arc;
 
-/// Two views, one after the other.
+/// The views of the group before and after a change.
 #[derive(Debug)]
 pub(crate) struct Change {
     before: Arc<GroupView>,

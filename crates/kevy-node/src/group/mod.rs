@@ -49,7 +49,7 @@ impl FailoverState {
     }
 }
 
-/// What shard 0 knows of the group. It is compared in every turn, so it is small.
+/// Shard 0's summary of the group's state. It is compared in every turn, so it is kept small.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) epoch: u64,
@@ -83,7 +83,7 @@ pub(crate) struct MemberView {
     pub(crate) is_removed: bool,
     /// Whether that member's shard ports and this one's serve all keys, whatever their scopes.
     pub(crate) is_in_cluster: bool,
-    /// The slots of its shard ports. Until it has announced their number only the first is used, which every member has.
+    /// The slot ranges of the member's shard ports. Until it announces its shard count, only the first port is used.
     pub(crate) map: SlotMap,
     shard_port_base: u16,
 }
@@ -106,7 +106,7 @@ impl MemberView {
 /// The group at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupView {
-    /// In the order of the table.
+    /// The members, in the order of `[cluster] peers`.
     members: Vec<MemberView>,
     own: usize,
     epoch: u64,

@@ -47,7 +47,7 @@ impl Histogram {
     /// The duration, in nanoseconds, that `percentile` percent of all did not exceed: the end of its bucket. 0 if nothing
     /// was recorded.
     pub fn percentile_nanos(&self, percentile: f64) -> u64 {
-        // Redis rounds the rank to the nearest, the library up.
+        // Redis rounds the rank to the nearest integer, but the histogram library rounds up, so the rank is computed here.
         let (wanted, mut seen) = ((percentile / 100.0 * self.total() as f64 + 0.5) as u64, 0);
         let found = self
             .0

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Samples kept of each event, as in Redis.
 pub const SAMPLES_PER_EVENT: usize = 160;
 
-/// What took long.
+/// The kind of operation that caused a latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     /// A command.
@@ -122,7 +122,7 @@ impl Latencies {
 }
 
 impl Metrics {
-    /// Notes that something took so long, if that is long enough for `latency-monitor-threshold`.
+    /// Records a latency sample if the duration reaches `latency-monitor-threshold`.
     pub(crate) fn note_latency(&mut self, env: &Env, event: Event, took: Duration) {
         let threshold = env.settings().monitoring.latency_monitor_threshold;
         let millis = took.as_millis() as u64;
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_keeps_its_longest_sample_and_old_ones_go() {
+    fn the_longest_sample_of_each_second_is_kept_and_old_samples_are_dropped() {
         let mut latencies = Latencies::default();
         for (at, millis) in [(1, 5), (1, 9), (1, 7), (2, 3)] {
             latencies.add(Event::Command, sample(at, millis));
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_merged_by_time() {
+    fn samples_of_all_shards_are_merged_by_time() {
         let (mut one, mut other) = (Latencies::default(), Latencies::default());
         one.add(Event::Command, sample(1, 5));
         one.add(Event::Command, sample(3, 5));

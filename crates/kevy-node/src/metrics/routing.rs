@@ -1,4 +1,4 @@
-//! How requests have run, and why.
+//! Counts whether requests ran in batches or directly, and why.
 
 use crate::base::Sharing;
 
@@ -28,7 +28,7 @@ pub(crate) enum Route {
 pub(crate) enum Exclusive {
     Script,
     Transaction,
-    /// It may serve a blocked client that needs other stores.
+    /// The request may serve a blocked client that needs other stores.
     Waiter,
     Command,
 }

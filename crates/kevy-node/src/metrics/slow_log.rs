@@ -17,7 +17,7 @@ const MAX_ENTRIES: u64 = 1 << 20;
 /// A request that took long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowRequest {
-    /// Its number; they rise and never repeat while the process lives.
+    /// The entry's id. Ids increase, and never repeat within a process.
     pub id: u64,
     /// When the command was over.
     pub at: UnixMillis,
@@ -106,6 +106,7 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
             .collect();
     }
     let count = args.len();
+    // If arguments are dropped, the last place is kept for their count.
     let kept = if count > MAX_ARGUMENTS {
         MAX_ARGUMENTS - 1
     } else {

@@ -41,7 +41,7 @@ pub enum Failure {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CompactionStats {
     pub(crate) is_running: bool,
-    /// Allocations that it has moved, and those that it has looked at and left.
+    /// The allocations that compaction has moved, and those that it has examined and left in place.
     pub(crate) moved: u64,
     pub(crate) stayed: u64,
     pub(crate) time: Duration,
@@ -81,7 +81,7 @@ pub(crate) struct ExpiryStats {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExcessTime {
     pub(crate) total: Duration,
-    /// Since it was last within the limit.
+    /// The time since memory was last within the limit.
     pub(crate) current: Duration,
 }
 
@@ -177,12 +177,12 @@ pub struct Stats {
     pub(crate) busy: Duration,
     /// For how long the oldest write that is not durable has waited, as of the last sample.
     pub(crate) sync_lag: Duration,
-    /// Where the log ended when it was found to have such a write, and when that was.
+    /// The end of the log when unsynced writes were first sampled, and the time of that sample.
     unsynced: Option<(u64, Instant)>,
     sampled: Sampled,
     /// A bit for each block of `commands` that has changed since the counters were published.
     changed_blocks: u128,
-    /// More than counters has changed since they were published.
+    /// Something other than a counter has changed since the last publication.
     is_stale: bool,
 }
 
@@ -348,7 +348,7 @@ impl Stats {
         self.is_stale = true;
     }
 
-    /// Whether more than counters has changed since the last call.
+    /// Whether something other than a counter has changed since the last call.
     pub(crate) fn take_stale(&mut self) -> bool {
         std::mem::take(&mut self.is_stale)
     }

@@ -35,13 +35,13 @@ pub(crate) enum Speed {
 /// Measures the commands that a shard runs.
 #[derive(Debug, Default)]
 pub(crate) struct Stopwatch {
-    /// The command at work, by its number in the command table.
+    /// The running command, by its number in the command table.
     current: usize,
     /// Whether the command is to be measured alone.
     alone: bool,
     /// The last reading.
     mark: Instant,
-    /// Commands that have run since.
+    /// The commands that have run since the last clock reading.
     unsettled: Vec<usize>,
 }
 
@@ -57,7 +57,7 @@ impl Metrics {
         self.stopwatch.mark
     }
 
-    /// The command at work, by its number in the command table.
+    /// The running command, by its number in the command table.
     #[inline]
     pub(crate) fn current_command(&self) -> usize {
         self.stopwatch.current
@@ -67,7 +67,7 @@ impl Metrics {
         self.stopwatch.current = index;
     }
 
-    /// The command at work has run, here and now.
+    /// Records that the current command has run on this shard.
     #[inline]
     pub(crate) fn note_run(&mut self) {
         if self.stopwatch.current != UNKNOWN_COMMAND {
@@ -75,7 +75,7 @@ impl Metrics {
         }
     }
 
-    /// As `note_run`, for a further share of a command: only its time counts.
+    /// As `note_run`, for a command whose call is counted in another store. Only its time is added.
     #[inline]
     pub(crate) fn note_further_share(&mut self) {
         self.stopwatch
@@ -100,7 +100,7 @@ impl Metrics {
         std::mem::replace(&mut self.stopwatch, stopwatch)
     }
 
-    /// Counts an error of the command at work, which has run.
+    /// Counts an error of the running command, which has run.
     pub(crate) fn count_failed(&mut self, error: &ErrorReply) {
         self.stats
             .count_command_error(self.stopwatch.current, Failure::Failed, error);
@@ -120,7 +120,8 @@ impl Metrics {
         self.stopwatch.alone = alone;
     }
 
-    /// Counts what has run since the last reading. If that was one command, how long it took.
+    /// Attributes the time since the last clock reading to the commands that have run. Returns the duration if there
+    /// was only one.
     pub(crate) fn settle_stopwatch(&mut self, env: &Env) -> Option<Duration> {
         let now = env.clock();
         let elapsed = now.saturating_since(self.stopwatch.mark);
@@ -145,7 +146,7 @@ impl Metrics {
         (count == 1).then_some(elapsed)
     }
 
-    /// Counts that a command took `share`, `times` times.
+    /// Records `times` calls of a command that took `share` each.
     pub(crate) fn count_duration(&mut self, env: &Env, index: usize, share: Duration, times: u64) {
         let nanos = share.as_nanos() as u64;
         self.stats.count_time(index, nanos * times);

@@ -5,7 +5,7 @@ use kevy_member::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Numbers of these connections have this bit and none above it. The rest is the member's place.
+/// The highest bit in the number of a keep-alive connection. The lower bits are the member's index.
 const KEEP_ALIVE: u64 = 1 << 58;
 
 pub(crate) fn is_of_keep_alive(number: u64) -> bool {
@@ -16,14 +16,15 @@ pub(crate) fn is_of_keep_alive(number: u64) -> bool {
 pub(crate) enum Opening {
     Undecided,
     KeepAlive,
-    /// Its owner gets these bytes.
+    /// Not a keep-alive connection. These first bytes go to the component that handles it.
     Other(Vec<u8>),
 }
 
 #[derive(Debug)]
 pub(crate) struct KeepAliveLinks {
     shared: Arc<KeepAlives>,
-    /// Accepted connections that have sent no more than a part of the magic. Their owners limit their number.
+    /// Accepted connections that have sent at most a prefix of the keep-alive magic. The election or the scopes limit
+    /// their number.
     undecided: BTreeMap<Slot, Vec<u8>>,
     /// The connections that go to the host in place of being closed.
     leaving: BTreeMap<Slot, KeepAlive>,
@@ -68,7 +69,7 @@ impl KeepAliveLinks {
         self.undecided.insert(slot, Vec::new());
     }
 
-    /// Takes the first bytes of an accepted connection. None for all others.
+    /// Classifies an accepted connection by its first bytes. Returns `None` for a connection that is not awaiting that.
     pub(crate) fn take_opening(&mut self, env: &Env, slot: Slot, bytes: &[u8]) -> Option<Opening> {
         let mut input = self.undecided.remove(&slot)?;
         input.extend_from_slice(bytes);

@@ -9,7 +9,7 @@ use kevy_member::group::Links;
 use kevy_member::{Action, LinkId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of a connection is that of its link with one of these bits. Those of replication have neither.
+/// Tag bits that turn a member link's id into a connection number. Replication connections have neither bit.
 const WITHOUT_SCOPES: u64 = 1 << 62;
 const WITH_SCOPES: u64 = 1 << 61;
 

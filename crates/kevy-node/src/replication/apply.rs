@@ -1,4 +1,4 @@
-//! A replica's side of the stream: what its sink wants done.
+//! Carries out the effects of a replica's sink, the state machine that receives the primary's stream.
 
 use super::{Context, Replication, Role};
 use crate::base::{Env, Mutation, NodeEvent};
@@ -36,7 +36,7 @@ pub(crate) enum Taken {
 }
 
 impl Replication {
-    /// Does what the sink wants done, up to the next thing that needs the stores.
+    /// Carries out the sink's effects, up to the first that needs the stores.
     pub(crate) fn take_effects(&mut self, cx: &mut Context<'_>) -> Taken {
         while self.pending.len() < BATCH_ENTRIES
             && self.may_take_entries(cx.env)

@@ -1,4 +1,4 @@
-//! A question to another server, put by shard 0 to the port of its clients over a connection of its own.
+//! Requests that shard 0 sends to another server's client port, each over a new connection.
 
 use super::Replication;
 use super::links::REDIS_LINK;
@@ -14,7 +14,7 @@ pub(super) const QUESTION: u64 = 1 << 63;
 /// What a question is for, and so who gets its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// A change of roles asks another node.
+    /// A role change queries the server that it concerns.
     Change,
     /// The Redis that this node follows is asked for fields of hashes.
     Fields,
@@ -67,7 +67,7 @@ impl Replication {
         number
     }
 
-    /// Whether a connection is for a question under way; then its requests.
+    /// The requests to send, if this connection was made for a pending question.
     pub(super) fn question_of(&self, number: u64) -> Option<Bytes> {
         let question = self.questions.iter().find(|it| it.number == number)?;
         Some(question.requests.clone())
@@ -78,7 +78,7 @@ impl Replication {
         self.end_question(env, number, Some(reason));
     }
 
-    /// Bytes of the answer came; whether it is complete, so that the connection can go.
+    /// Takes bytes of an answer. Returns whether it is complete, so that the connection can be closed.
     pub(super) fn answer_bytes(&mut self, env: &Env, number: u64, bytes: &[u8]) -> bool {
         let Some(question) = self.questions.iter_mut().find(|it| it.number == number) else {
             return true;

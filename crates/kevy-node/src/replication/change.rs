@@ -61,7 +61,7 @@ pub(super) enum Step {
     Holding { left: u16, next: Next, to: String },
     /// Writes are being stopped.
     Fencing(Next),
-    /// The target does not have everything yet.
+    /// A failover waits for its target to catch up.
     HandingOver(Upstream),
     /// The target is asked to lead.
     Promoting(Upstream),
@@ -82,7 +82,7 @@ pub(crate) enum Next {
     FollowRedis(Upstream),
     /// The node waits for the election's next instruction.
     Rest,
-    /// This member is to be elected.
+    /// The primary hands its role over to this member.
     GiveTo(NodeId),
 }
 
@@ -110,7 +110,8 @@ impl Replication {
         }
     }
 
-    /// The election, or the finder, lets the node stop what it does, and go on with `next`.
+    /// Begins a role change that the election or primary discovery has decided: the node stops its current role, and
+    /// continues with `next`.
     pub(crate) fn begin_decided_change(&mut self, next: Next) {
         let step = self.stop_for(next, Fence::Deposed);
         self.node.change = Some(Change {
@@ -214,7 +215,7 @@ impl Replication {
         }
     }
 
-    /// A step has been taken.
+    /// Advances the role change after one of its steps has completed.
     pub(super) fn count_step(&mut self, cx: &mut Context<'_>, message: &NodeMessage) {
         let Some(change) = self.change_mut() else {
             return;
@@ -234,7 +235,7 @@ impl Replication {
                 NodeMessage::HandedOver,
                 RoleWish::FailOver { host, port, .. },
             ) => {
-                // From here on the target may lead at any moment: its answer decides.
+                // Once asked, the target may become primary at any moment, so only its answer can decide the outcome.
                 let address = address(host, *port);
                 change.step = Step::Promoting(upstream);
                 self.ask_node(cx.env, &address, &["REPLICAOF", "NO", "ONE"]);
@@ -311,7 +312,7 @@ impl Replication {
             return self.fail_change(INCOMPLETE);
         }
         if !self.node.is_sound() && !cx.catch_up.has_fetched_all {
-            // A voter that had been given up on has sent something after all.
+            // A voter that the catch-up had given up on has sent data after all, so this node cannot lead.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }

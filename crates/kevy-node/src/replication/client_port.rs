@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_is_stripped_however_it_is_split() {
+    fn the_leading_ok_reply_is_stripped_however_the_input_is_split() {
         let input = b"+OK\r\n+ACK";
         for at in 0..=input.len() {
             let (mut preamble, _) = Preamble::begin();
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_reaches_the_sink() {
+    fn an_error_reply_is_passed_on_to_the_replication_sink() {
         let (mut preamble, _) = Preamble::begin();
         assert_eq!(preamble.strip(b"-LOADING\r\n"), b"-LOADING\r\n");
     }

@@ -17,7 +17,7 @@ pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     source
 }
 
-/// Tells a source whose acknowledgements an election would see.
+/// Tells a source which replicas are voters. Only their acknowledged writes are sure to survive an election.
 pub(super) fn apply_voters(env: &Env, source: &mut Source) {
     if env.elects() && !env.is_mutant(Mutation::CountedOutsider) {
         source.set_voters(env.voters().clone());
@@ -72,7 +72,7 @@ pub(super) fn sink_config(env: &Env) -> SinkConfig {
     }
 }
 
-/// The only member with this host. Members that share one cannot get each other's address.
+/// The member on this host, if there is exactly one.
 pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
     let membership = env.membership()?;
     let mut found = membership

@@ -1,5 +1,5 @@
-//! The branch that begins with a cut-over says in its id whom the node followed. A restart finds that in the log, with the writes
-//! that following the same server again would discard.
+//! A cut-over makes a replica of a Redis a primary. The id of the history branch that it begins encodes the server that
+//! was followed, so a restart does not follow that server again and discard the later writes.
 //!
 //! In a group, the primary also begins a branch when it starts to follow a Redis. A winner whose last entry is of such a branch has
 //! no write of a client, and follows on.
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_names_its_two_servers_and_no_other() {
+    fn a_cut_over_branch_id_matches_only_the_two_servers_it_was_derived_from() {
         let servers =
             ["old:6379", "old:6380", "new:6379"].map(|text| Upstream::parse(text).unwrap());
         let branch = branch_after([&servers[0], &servers[1]], 7);

@@ -20,7 +20,7 @@ const REDIS_BRANCH_SHIFT: u32 = 96;
 pub(crate) struct SharedDiscards {
     /// Why the copy of the present checkpoint has to be kept, if it has to.
     reason: Mutex<Option<AsideReason>>,
-    /// The node has answered the last `Settle` although it needs files of that copy.
+    /// The node has confirmed the last `Settle` while it still needs files of the old copy.
     is_copy_in_use: AtomicBool,
     /// How many copies were set aside since the shards started, and the last one's directory.
     done: Mutex<(u64, String)>,
@@ -31,7 +31,7 @@ impl SharedDiscards {
         self.done.lock().clone()
     }
 
-    /// The node is about to settle.
+    /// Called before the node makes its new state durable.
     pub(super) fn begin_settling(&self) {
         self.is_copy_in_use.store(false, SeqCst);
     }
@@ -94,7 +94,7 @@ impl Replication {
         if !log.uses_pinned_files() {
             return true;
         }
-        // A snapshot that is arriving waits for this answer, and the node settles again after it.
+        // An incoming snapshot must not be held up here. The node makes its state durable again after installing it.
         if self.install.is_some() || discards.reason.lock().is_none() {
             discards.is_copy_in_use.store(true, SeqCst);
             return true;
@@ -149,7 +149,7 @@ impl Replication {
                 drop(done);
                 self.advance_node(cx);
             }
-            // Going on would delete the old files.
+            // The failure is fatal, because continuing would delete the old files.
             Some(Err(fault)) => cx
                 .env
                 .fail(format!("cannot set the old copy aside: {fault}")),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_state_that_the_source_went_through_may_be_deleted() {
+    fn a_copy_is_set_aside_unless_it_is_a_prefix_of_the_primarys_history() {
         use AsideReason::{Diverged, Unrelated};
         let new = Position {
             history: history(&[(1, 0), (2, 10)]),

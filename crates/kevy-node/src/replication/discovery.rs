@@ -15,16 +15,16 @@ use kevy_proto::time::Instant;
 use kevy_replicate::{Finder, FinderEffect, LinkId};
 use std::time::Duration;
 
-/// Numbers of the finder's connections have this bit and none above it.
+/// The highest bit in the number of a connection that probes for the primary.
 const PROBE: u64 = 1 << 59;
-/// How old what a member tells may be. Whether it has the lease is always current.
+/// How often a member refreshes what it tells outside replicas. Whether it has the lease is always current.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
     /// Set on a replica that is not in `[cluster] peers`.
     finder: Option<Finder>,
-    /// Which finder the connections belong to: each numbers its own from 1.
+    /// Distinguishes successive finders, each of which numbers its connections from 1.
     generation: u64,
     /// `upstream.meta`.
     file: SmallFile,
@@ -141,7 +141,7 @@ impl Replication {
 
     /// What is to be done with `upstream.meta` now.
     pub(crate) fn poll_upstream_file(&mut self, env: &Env) -> Option<DiskOperation> {
-        // A node has a ballot or a finder, never both.
+        // The ballot's disk task is free here, since a node never has both a ballot and a finder.
         self.discovery
             .file
             .poll(DiskTask::Ballot, env.now().monotonic)

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) enum Event {
     ToNode(NodeMessage),
-    /// Take this step behind all that is queued.
+    /// Take this replication step after all queued messages.
     Step(ShardMessage),
     ToAllShards(ShardMessage),
     /// Let the writes of all shards' clients wait.
@@ -64,12 +64,12 @@ impl Replication {
         !self.events.is_empty()
     }
 
-    /// Reports a step behind all that is queued.
+    /// Reports a completed step after all queued events.
     pub(crate) fn tell_node(&mut self, message: NodeMessage) {
         self.events.push(Event::ToNode(message));
     }
 
-    /// Takes a step behind all that is queued.
+    /// Schedules a step after all queued events.
     pub(crate) fn take_next(&mut self, step: ShardMessage) {
         self.events.push(Event::Step(step));
     }

@@ -51,7 +51,7 @@ impl Replication {
         }
     }
 
-    /// Sends what the walk has brought, as far as the replicas take it.
+    /// Sends the next part of the snapshot, as far as the replicas have room.
     pub(crate) fn drive_full_sync(&mut self) {
         let source = &mut self.source;
         while let Some(FullSync {
@@ -86,7 +86,7 @@ impl Replication {
         }
     }
 
-    /// When there is something to send.
+    /// When the snapshot for replicas next has something to send.
     pub(super) fn full_sync_deadline(&self, env: &Env) -> Option<Instant> {
         let FullSync { transfer, walk, .. } = self.full_sync.as_deref()?;
         let has_work = walk.has_steps() || (walk.is_over() && transfer.is_sendable(&self.source));

@@ -1,4 +1,5 @@
-//! A snapshot from the primary: built beside the keys, put in their place at once, written to disk, and only then gone on from.
+//! Installs a snapshot from the primary. It is loaded into a second keyspace, swapped in atomically and written to disk
+//! before the stream resumes.
 //!
 //! Reads are refused while the snapshot arrives. The old keys stay until the new ones are complete.
 //! On disk they stay until the new ones are durable (`visibility`).
@@ -234,7 +235,8 @@ impl Replication {
         false
     }
 
-    /// A snapshot file was adopted, or failed: if it was of the new state, the stream goes on, or it is written once more.
+    /// Handles the end of a snapshot file. If it held the installed state, the stream resumes on success, and the write
+    /// is retried on failure.
     pub(crate) fn install_written(&mut self, env: &Env, is_adopted: bool) {
         let Some(Install::Writing(position)) = self.install.as_deref() else {
             return;

@@ -1,4 +1,4 @@
-//! Connections of replication: which socket belongs to which machine, and what waits to be sent.
+//! Replication connections: maps each socket to its state machine, and buffers its output.
 
 use super::asking::QUESTION;
 use super::client_port::Preamble;
@@ -14,7 +14,7 @@ use kevy_replicate::psync::Psync;
 use kevy_replicate::{LinkId, Share, Sink, Source};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How much is asked of a machine at a time.
+/// The most output that is taken from a state machine at a time.
 const ROOM_BYTES: usize = 64 * 1024;
 /// How many entries may wait for the stores before no more are read.
 const PENDING_ENTRIES: usize = 1024;
@@ -27,7 +27,7 @@ pub(super) struct Links {
     by_slot: BTreeMap<Slot, Link>,
     /// Connections to be made: the sink's number and the address.
     connects: VecDeque<(u64, String)>,
-    /// Which sink the connections to a primary belong to: each numbers its own from 1.
+    /// Distinguishes successive sinks, each of which numbers its connections from 1.
     sink: u64,
     /// The last attempt to connect to the primary failed. Only the first of a series is logged.
     pub(super) is_unreachable: bool,
@@ -39,7 +39,7 @@ struct Link {
     end: End,
     /// The bytes that are being sent.
     output: Bytes,
-    /// The sink sends nothing before this is over.
+    /// The `REPLCONF STREAM` exchange on a client port. The sink sends nothing until it is over.
     preamble: Preamble,
     awaits_writable: bool,
     is_announced: bool,
@@ -79,7 +79,7 @@ impl Links {
     }
 }
 
-/// The number of a connection to a Redis has this bit, and above it at most that of a question.
+/// The bit that marks the number of a connection to a Redis. Only the bit for questions is higher.
 pub(super) const REDIS_LINK: u64 = 1 << 56;
 
 /// Whether the connection with this number must wait for a slow name lookup in place of trying the name's last address. The name may
@@ -319,7 +319,7 @@ impl Replication {
             .map_or(&[], |link| &link.output)
     }
 
-    /// `count` bytes of it were sent. More follows in the next turn, so that clients have theirs.
+    /// Records that `count` bytes of a link's output were sent. The rest waits for the next turn, so that clients are served too.
     pub(crate) fn link_sent(&mut self, metrics: &mut Metrics, slot: Slot, count: usize) {
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return;

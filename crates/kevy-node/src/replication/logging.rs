@@ -1,4 +1,4 @@
-//! Where the log and the stream meet: each entry of the log is one of the stream, and the log says where it began to count.
+//! Maps the log to the replication stream. Each log entry is one stream entry, and a logged position gives the starting offset.
 
 use super::backlog::tail_bytes;
 use super::messages::NodeMessage;
@@ -21,7 +21,8 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// The log is at `end` behind entry `offset`. Only the last of a turn is kept: they become durable together.
+    /// Records that entry `offset` ends at log position `end`. Only the last entry of a turn is kept, since they become
+    /// durable together.
     fn note(&mut self, end: u64, offset: u64, is_new_turn: bool) {
         if self.is_void {
             return;
@@ -95,7 +96,7 @@ impl Replication {
         self.marks.note(end, offset, is_new_turn);
     }
 
-    /// Lets machines know what has become durable.
+    /// Tells the source and the sink which offsets have become durable.
     pub(super) fn note_durable_offsets(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         self.has_marked = false;
         let (log, now) = (&mut *cx.log, cx.env.now().monotonic);
@@ -105,7 +106,7 @@ impl Replication {
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
         // Replicas get nothing that a restart could take from the primary.
         let safe = (self.marks.offset_at(log.safe()), log.safe());
-        // What is held back must stay in the memory of a small backlog.
+        // Entries that pacing holds back must still fit in the in-memory part of a small backlog.
         let most_bytes = if is_paced {
             SEND_BYTES.min(tail_bytes(cx.env) as u64 / 4)
         } else {
@@ -152,7 +153,7 @@ impl Replication {
         }
     }
 
-    /// Makes the state durable with its position, and then says so. No snapshot is put in place from now on.
+    /// Syncs the state and its position, and then reports `Settled`. No snapshot is installed from now on.
     pub(super) fn settle_state(&mut self, cx: &mut Context<'_>) {
         self.is_hidden_everywhere = false;
         self.log_position(cx.env, cx.log);
@@ -183,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_durable_with_the_log_behind_them() {
+    fn the_durable_offset_advances_as_the_log_is_synced() {
         let mut marks = Marks::default();
         marks.note_position(10, Some(3));
         marks.note(20, 4, true);
@@ -196,10 +197,10 @@ mod tests {
     /// Otherwise a replica could acknowledge a snapshot as durable, and lose its position in a
     /// crash.
     #[test]
-    fn a_snapshot_counts_as_durable_only_with_its_position() {
+    fn nothing_is_durable_after_a_snapshot_until_its_position_is_synced() {
         let mut marks = Marks::default();
         marks.note(10, 1, true);
-        // Nothing is shown; a snapshot file is written, entries follow.
+        // A full sync marks the position as unknown and writes a snapshot. Then entries follow.
         marks.note_position(20, None);
         marks.restart(7);
         marks.note(30, 8, true);

@@ -59,7 +59,7 @@ pub enum ShardMessage {
     Hide,
     /// No shard serves reads, and the checkpoint is on disk.
     AllHidden,
-    /// The state is one that the primary had: make it durable; answer.
+    /// Make the state durable, now that it is consistent, and answer `Settled`.
     Settle,
     /// Serve reads again.
     Show,
@@ -111,22 +111,22 @@ pub enum ShardMessage {
     },
     /// Unused.
     Prepare {
-        /// The release.
+        /// The id of the transaction release.
         id: TransactionId,
-        /// Which time the entries were received.
+        /// The sink's generation when the entries were received.
         generation: u64,
-        /// The last part.
+        /// The offset of the last transaction part.
         up_to: u64,
     },
     /// Unused.
     StartOver,
     /// Unused.
     LetGo {
-        /// The release.
+        /// The id of the transaction release.
         id: TransactionId,
         /// How it is logged.
         commit: Commit,
-        /// The last part.
+        /// The offset of the last transaction part.
         up_to: u64,
     },
 }

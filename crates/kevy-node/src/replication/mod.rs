@@ -109,7 +109,7 @@ pub(crate) struct Replication {
     spool: spool::Spool,
     links: Links,
     disk: backlog::DiskBacklog,
-    /// What the store was last told: a replica cannot apply derived effects.
+    /// Whether some replica cannot apply derived effects, as last told to the stores.
     needs_values: bool,
     /// The stream offsets of the log positions that are not durable yet.
     marks: Marks,
@@ -127,7 +127,7 @@ pub(crate) struct Replication {
     is_shown: bool,
     /// The keys may mix two states, until a complete snapshot replaces them.
     is_partially_synced: bool,
-    /// The keys are of no position until they are replaced: the log said so, or an entry could not be applied.
+    /// The keys match no replication position until a full sync: the log marked it unknown, or an entry could not be applied.
     is_diverged: bool,
     /// The node has started with a copy that was repaired or set aside, and has not caught up
     /// since.
@@ -162,7 +162,7 @@ pub(crate) struct Replication {
     events: Vec<Event>,
 }
 
-/// What all shards know of replication without asking.
+/// The replication state that all shards can read directly.
 #[derive(Debug, Default)]
 pub(crate) struct SharedStreams {
     role: role::SharedRole,
@@ -187,14 +187,14 @@ pub(crate) struct Context<'a> {
 /// How far an elected member has come with fetching from its voters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUp {
-    /// Everything is here that it began to fetch since it was elected.
+    /// The member has everything that it began to fetch since its election.
     pub(crate) has_fetched_all: bool,
 }
 
 /// The node's role.
 #[derive(Debug)]
 enum Role {
-    /// Its own clients write.
+    /// The node accepts writes from its own clients.
     Primary,
     /// The node follows a primary.
     Replica(Box<Following>),
@@ -375,7 +375,7 @@ impl Replication {
         self.advance_node(cx);
     }
 
-    /// Answers whoever has waited for what this turn has brought.
+    /// Answers the waiters whose conditions were met in this turn.
     pub(crate) fn finish_waits(&mut self, env: &mut Env) {
         self.tell_handed_over(env);
         self.tell_stopped();

@@ -10,13 +10,13 @@ use super::{Context, Replication};
 use crate::base::NodeEvent;
 use kevy_proto::replication::Epoch;
 
-/// What decides the node's next step.
+/// The state of syncs and role changes, from which the node's next step follows.
 #[derive(Debug, Default)]
 pub(super) struct Node {
     /// The keys are being replaced.
     pub(super) is_syncing: bool,
     pub(super) visibility: Visibility,
-    /// The epoch to open as soon as the state is shown.
+    /// The epoch in which to start leading as soon as the node serves reads again.
     pub(super) leads_when_shown: Option<Epoch>,
     /// What the node is about to become.
     pub(super) change: Option<Change>,
@@ -40,14 +40,14 @@ impl Node {
         self.is_syncing = false;
     }
 
-    /// Whether the state is one that the primary had, and is shown.
+    /// Whether the keys are a consistent state of the primary, and reads are served.
     pub(super) fn is_sound(&self) -> bool {
         !self.is_syncing && self.visibility == Visibility::Shown
     }
 }
 
 impl Replication {
-    /// A step has been taken.
+    /// Handles the report of a completed replication step.
     pub(crate) fn take_node_message(&mut self, cx: &mut Context<'_>, message: &NodeMessage) {
         if matches!(message, NodeMessage::Settled | NodeMessage::Hidden) {
             self.node.visibility.note_answer();
@@ -59,7 +59,7 @@ impl Replication {
         self.advance_node(cx);
     }
 
-    /// Whether the state is one that the primary had, and is shown.
+    /// Whether the keys are a consistent state of the primary, and reads are served.
     pub(crate) fn is_consistent(&self) -> bool {
         self.node.is_sound()
     }

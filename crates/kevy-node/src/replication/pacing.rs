@@ -3,7 +3,7 @@
 use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;
 
-/// So much of the log is worth a send of its own.
+/// Unsent entries of this total size are sent without waiting for the interval.
 pub(super) const SEND_BYTES: u64 = 256 * 1024;
 
 /// How far the stream may be sent.
@@ -27,7 +27,7 @@ impl Pacing {
     ) -> u64 {
         let is_due =
             now >= self.pacer.ready_at() || position.saturating_sub(self.released.1) >= most_bytes;
-        // A failed sync takes the safe end of the log back.
+        // The offset can decrease, because a failed sync moves the safe end of the log back.
         if offset < self.released.0 || (offset > self.released.0 && is_due) {
             self.released = (offset, position);
             self.pacer.note_send(now);

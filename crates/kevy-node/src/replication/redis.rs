@@ -32,24 +32,24 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A step that is taken behind all that is queued.
+/// A step in following a Redis, taken after all queued messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RedisStep {
     /// Follow the server that the shared state names. If `anew`, what is here is to be replaced.
     Follow { anew: bool },
-    /// Its snapshot is loaded, and begins this history.
+    /// The Redis's snapshot is loaded, and begins the history with this id.
     Loaded(HistoryId),
-    /// An elected primary follows it no longer.
+    /// An elected primary stops following the Redis.
     Leave,
 }
 
-/// What all shards know of the link.
+/// The state of the link to a Redis that all shards can read.
 #[derive(Debug, Default)]
 pub(crate) struct SharedRedis {
     target: Mutex<Option<Upstream>>,
     /// The addresses of Redis servers that the group may follow; at most one for each member.
     known: Mutex<Vec<Upstream>>,
-    /// As of shard 0's last report.
+    /// The link's state as shard 0 last published it.
     report: Mutex<Option<RedisReport>>,
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct RedisReport {
     pub(crate) status: Status,
     /// The keys loaded from the last snapshot.
     pub(crate) loaded_keys: u64,
-    /// Commands since then that may have stored another result than at the source.
+    /// How many commands since the last snapshot may have given a different result than on the Redis.
     pub(crate) ambiguous_commands: u64,
 }
 
@@ -72,26 +72,26 @@ impl SharedRedis {
 /// The state of following a Redis.
 #[derive(Debug)]
 pub(super) struct Redis {
-    /// Its port is that of the primary's clients.
+    /// The address of the Redis primary's client port.
     upstream: Upstream,
     /// The protocol's state machine, on shard 0.
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
     ambiguous_commands: u64,
-    /// Units whose commits are not in the log, each with the offset behind it.
+    /// The applied units that are not logged yet, each with the Redis offset after it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
     /// The shard has put off a part of a request. A cut-over waits for it.
     has_deferred_work: bool,
     field_lookup: Option<fields::Lookup>,
     /// How far an elected primary is with its last snapshot.
     load: Load,
-    /// The node has started only to lead again.
+    /// The node had been cut over from this Redis before it restarted, and is about to lead again.
     is_cut_over: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Load {
-    /// Its keys are a state that the Redis had, or those from before.
+    /// The keys are consistent: either a state of the Redis, or those from before the link.
     Whole,
     Partial,
     /// All is applied, and the stream goes on once the group has it.
@@ -233,7 +233,7 @@ impl Replication {
         }
     }
 
-    /// The configuration still names the server that this node was cut over from.
+    /// Resumes leading after a restart whose configuration still names the server that this node was cut over from.
     fn lead_again(&mut self, env: &Env) {
         self.hold_for_promotion(env);
         if let Some(redis) = &mut self.redis

@@ -37,7 +37,7 @@ impl SharedStreams {
         }
     }
 
-    /// `replica_max_staleness_ms`.
+    /// Refuses reads on a replica that lags by more than `replica_max_staleness_ms`.
     fn stale_replica_error(&self, env: &Env) -> Option<ErrorReply> {
         let most = env.settings().replication.replica_max_staleness_ms;
         if most == 0 {

@@ -17,7 +17,7 @@ pub struct ReplicationReport {
     pub standing: Standing,
     /// The last entry of its stream, or the last that is applied.
     pub offset: u64,
-    /// The branch it writes, or follows.
+    /// The id of the history branch that the node writes or follows.
     pub branch: Option<HistoryId>,
     /// The previous branch, and the offset at which it ended.
     pub earlier_branch: Option<(HistoryId, u64)>,

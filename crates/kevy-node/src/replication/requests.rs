@@ -51,7 +51,7 @@ impl Replication {
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
-        // Stopping would leave a part of a snapshot.
+        // The node must not stop following while only a part of a snapshot is loaded.
         let (is_incomplete, follows_redis) = (self.lacks_redis_snapshot(), self.follows_redis());
         let is_followed =
             matches!(wish, RoleWish::Follow { host, port } if self.follows_redis_at(host, *port));

@@ -22,7 +22,7 @@ enum Phase {
     Idle,
     Receiving(Box<FileReader>),
     Received,
-    /// So many bytes were read back.
+    /// The spool is being loaded. Holds the number of bytes read back so far.
     Loading(u64),
 }
 
@@ -32,11 +32,11 @@ pub(super) struct Spool {
     phase: Phase,
     unwritten: BytesMut,
     written_bytes: u64,
-    /// Read back, and not handed out yet.
+    /// Bytes read back from the file and not yet handed out.
     read: Bytes,
     /// How much is read back at a time.
     read_bytes: usize,
-    /// The file has to go before anything else is done.
+    /// An old spool file has to be removed before any other operation.
     is_stale: bool,
     /// Set while an operation is under way: whether it belongs to the present snapshot.
     operation: Option<bool>,

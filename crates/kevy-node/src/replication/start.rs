@@ -24,7 +24,8 @@ impl Replication {
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
-            // For a member that has no part in those epochs, what it wrote alone is data of its own, which it may bring to a new group.
+            // If this member took no part in the epochs of its history, what it wrote standalone is its own data, which
+            // it may bring to a new group.
             let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
             recovered.take_if(|position| {
                 position
@@ -59,7 +60,8 @@ impl Replication {
                 }
                 upstream
             }
-            // Another role has an upstream after a restart for `REPLICAOF`, or if a replica's ports are taken.
+            // A node configured with another role can have an upstream too: after a restart for `REPLICAOF`, or if a
+            // replica's ports were taken.
             _ if let Some(upstream) = settings.upstream.take() => Upstream::parse(&upstream),
             ReplicationRole::Primary => return Some(Self::start_as_primary(cx, shared, recovered)),
             ReplicationRole::Standalone => {
@@ -80,7 +82,8 @@ impl Replication {
 
     /// A standalone server has no stream before its first replica. Its log counts on, so that a replica of its last run can resume.
     fn start_alone(cx: &mut Context<'_>, mut position: Position) {
-        // A crash may have taken entries that a replica has, so the new ones need a branch. The stream will begin another.
+        // A crash may have lost entries that a replica has, so new entries go on a new history branch. Starting the
+        // stream begins yet another.
         let (branch, epoch) = position
             .history
             .next_unelected(!cx.env.config().replication.branch);
@@ -192,7 +195,7 @@ impl Replication {
         replica.events.push(Event::AdmissionChanged);
         replica.log_position(cx.env, cx.log);
         if !is_known {
-            // Perhaps a partial sync that a crash has left.
+            // The keys may be a partial sync that a crash has left, so reads are refused.
             replica.hide_partial_sync();
         }
         replica

@@ -17,7 +17,7 @@ pub(crate) fn address_of(replica: &ReplicaStatus) -> (String, u16) {
 pub(super) struct Target {
     address: String,
     port: u16,
-    /// The replicas that may be meant. They stay the same when one of them disconnects.
+    /// The ids of the replicas that match the target's address. The list does not shrink when one disconnects.
     ids: Vec<String>,
 }
 
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn another_replica_with_the_same_port_does_not_count() {
+    fn a_replica_on_another_host_with_the_same_port_is_not_the_target() {
         let replicas = [replica("127.0.0.2", 0), replica("127.0.0.3", 4)];
         let target = |host| Target::new(address(host, 6004), 6004);
         assert!(target("127.0.0.2").has_everything(&replicas));

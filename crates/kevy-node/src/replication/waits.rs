@@ -65,10 +65,10 @@ impl FollowerWait {
     }
 }
 
-/// Where a primary was: `REPL.TOKEN` tells it, `REPL.WAIT` takes it.
+/// A position in a primary's stream, which `REPL.TOKEN` returns and `REPL.WAIT` accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// The branch that it wrote.
+    /// The history branch that the primary was writing.
     pub branch: HistoryId,
     /// The last entry, as the only element.
     pub offsets: Vec<u64>,
@@ -205,7 +205,7 @@ pub struct ReplicaWait {
     caller: Caller,
     awaited: Awaited,
     until: Option<Instant>,
-    /// The followers of scopes that have this count, too.
+    /// The scope positions that a follower must have reached to count as a replica.
     written: Written,
 }
 
@@ -214,7 +214,7 @@ pub struct ReplicaWait {
 #[derive(Debug, Default)]
 pub(crate) struct Waits(Vec<ReplicaWait>);
 
-/// What a shard has of the things that are waited for.
+/// The progress of the log and the replicas, against which waits are checked.
 #[derive(Clone, Copy)]
 pub(crate) struct Progress<'a> {
     pub(crate) replication: Option<&'a Replication>,
@@ -230,7 +230,7 @@ impl Waits {
         self.0.is_empty()
     }
 
-    /// When the first of them times out.
+    /// When the earliest wait times out.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.0.iter().filter_map(|wait| wait.until).min()

@@ -18,7 +18,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Control {
     member: Member,
-    /// Something was handed in since the member was last driven.
+    /// The member has received input since it was last driven.
     is_due: bool,
     /// When the member must be driven again.
     deadline: Instant,
@@ -26,7 +26,7 @@ pub(crate) struct Control {
 
     /// How many shards have confirmed the barrier.
     confirmed: u16,
-    /// Who waits for the end of the move from here.
+    /// The client that waits for the end of a scope move from this member.
     mover: Option<Caller>,
     events: Vec<Event>,
 }

@@ -24,7 +24,7 @@ pub enum ScopeMessage {
     View(View),
     /// Confirm this barrier: no command of this shard runs under an earlier view.
     Mark(u64),
-    /// Confirm with this number once everything that was committed is this durable.
+    /// Confirm with this number once all commits so far have the given durability.
     Flush(Durability, u64),
     #[doc(hidden)]
     MarkOf(u64),

@@ -73,8 +73,8 @@ pub(crate) struct Scoping {
     router: Arc<Router>,
     /// Which member serves which scope. Until the first view arrives, nothing is written.
     view: Option<View>,
-    /// Scopes that were this member's to write and are not known to be another's: what was written is acknowledged only while
-    /// the lease lasts.
+    /// For each scope, whether this member wrote it and knows no successor. Its writes are acknowledged only while the
+    /// lease lasts.
     held: Vec<bool>,
     /// The number of `view`. All shards get the same views in the same order.
     view_number: u64,
@@ -351,7 +351,7 @@ impl Scoping {
                 // Until it is known who writes, what was written is not acknowledged without a lease.
                 Posture::Moving(_) if view.is_leased(scope) => {}
                 Posture::Moving(_) | Posture::Elsewhere(_) => {
-                    // A move that is committed is first seen as one without a lease.
+                    // A committed move first appears in the view as a move without a lease.
                     let is_moved = matches!(after, Posture::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;

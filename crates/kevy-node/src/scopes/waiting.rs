@@ -45,7 +45,7 @@ impl Waits {
 }
 
 impl Scoping {
-    /// `view` is about to replace the present one.
+    /// Records which scopes change their writer, before `view` replaces the current view.
     pub(super) fn note_changes(&mut self, view: &View, own: NodeId, now: Instant) {
         let (waits, table) = (&mut self.waits, self.router.table());
         waits.latest = Change::default();
@@ -114,6 +114,7 @@ impl Scoping {
                 view.answer_read(*scope)
             };
             if answer == Answer::Fenced {
+                // The lease may only have lapsed during a slow command, so the request waits briefly for its renewal.
                 return now < self.waits.renewal_until && view.posture(*scope) == Posture::Open;
             }
             now < self.waits.scopes[scope.index()].waits_until

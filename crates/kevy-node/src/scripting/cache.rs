@@ -154,7 +154,7 @@ impl ScriptCache {
     }
 }
 
-/// The digests of the texts that a shard was sent last, one for each remainder of their length: comparing is cheaper than SHA-1.
+/// Caches the digests of recent script texts, indexed by length modulo the cache size. Comparing texts is cheaper than SHA-1.
 #[derive(Debug, Default)]
 pub(crate) struct RecentDigests(Vec<Option<(Box<[u8]>, Digest)>>);
 
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scripts_of_eval_push_no_loaded_script_out() {
+    fn eval_scripts_do_not_evict_scripts_from_script_load() {
         let (mut cache, source) = (
             ScriptCache::default(),
             Bytes::from(vec![b' '; CACHED_SCRIPT_BYTES / 4]),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_one_length_have_digests_of_their_own() {
+    fn different_scripts_of_equal_length_get_different_digests() {
         let mut recent = RecentDigests::default();
         for text in [b"return 1", b"return 1", b"return 2", b"return 1"] {
             assert_eq!(recent.digest(text), sha1_digits(text));

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn any_other_way_to_a_key_leaves_it_unconfined() {
+    fn a_script_that_may_reach_an_undeclared_key_is_not_confined() {
         for call in [
             "'get', ARGV[1]",
             "'get', unpack(ARGV)",

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_whole_names_in_quotes_count() {
+    fn rename_and_move_are_detected_only_as_whole_quoted_words() {
         assert!(names_rename(b"rcall(\"RENAME\", KEYS[1], KEYS[2])"));
         assert!(names_rename(b"redis.call('move', KEYS[1], 1)"));
         assert!(!names_rename(

@@ -40,7 +40,7 @@ impl FunctionVm {
             .get(name)
             .is_none_or(|known| known.code != library.code)
         {
-            // On a replica nothing else removes what the primary has deleted.
+            // Drop deleted libraries here, because on a replica nothing else does.
             if loaded.len() > libraries.len() {
                 loaded.retain(|name, _| libraries.get(name).is_some());
             }
@@ -64,7 +64,7 @@ pub(super) struct Confined {
     /// The version of the libraries for which the analyses hold.
     version: u64,
     by_library: BTreeMap<String, Analysis>,
-    /// The function that was looked up last. A call asks several times.
+    /// The function that was looked up last, cached because one call looks it up several times.
     last: Option<(Vec<u8>, Analysis)>,
 }
 

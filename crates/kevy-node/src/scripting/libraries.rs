@@ -35,7 +35,7 @@ impl Scripts {
             }
             "delete" => {
                 let library = String::from_utf8_lossy(args.at(2)).into_owned();
-                // If it is not here, it may be on its way from another member.
+                // A library that is missing here may still be on its way from another member.
                 if !may_repeat || self.libraries.get(&library).is_some() {
                     self.delete_library(args, logged)?;
                 }
@@ -98,6 +98,7 @@ impl Scripts {
             return;
         }
         let behind = (shared.version - self.libraries_version) as usize;
+        // Compare only the recently changed libraries if that list reaches back far enough, and otherwise all.
         let names: BTreeSet<&str> = if self.mirrors_libraries && behind <= shared.recent.len() {
             shared.recent.range(..behind).map(String::as_str).collect()
         } else {
@@ -112,6 +113,7 @@ impl Scripts {
             .collect();
         self.libraries_version = shared.version;
         drop(shared);
+        // Remove all outdated libraries before loading any, since a function name may have moved between them.
         for (name, _) in &outdated {
             self.libraries.remove(name);
         }
@@ -285,7 +287,7 @@ impl Scripts {
         }
     }
 
-    /// Carries out a change of the libraries that the log tells of; whether it is one and could be.
+    /// Replays a logged change of the libraries. Returns whether the request was such a change and succeeded.
     pub(crate) fn replay_libraries(&mut self, effect: Args<'_>) -> bool {
         self.sync_libraries();
         let before = self.libraries.clone();

@@ -67,7 +67,7 @@ impl Scripts {
         self.cache_version() + self.shared.libraries_version.load(Ordering::Acquire)
     }
 
-    /// What is known of the script that a request runs. Nothing is, unless the cache has it.
+    /// The analysis of the script that a request runs. It is known only for cached scripts.
     pub(crate) fn analysis(&mut self, command: &Command, args: Args<'_>) -> Analysis {
         let script = args.at(1);
         if command.kind() == Kind::Function {

@@ -51,13 +51,14 @@ pub(crate) struct Scripts {
     /// Scripts that the cache has at `known_version`. Locking it for each call would write to memory that all cores use.
     known: HashMap<Digest, Analysis, FixedState>,
     known_version: u64,
-    /// The script that was looked up last. A call asks several times.
+    /// The script that was looked up last, cached because one call looks it up several times.
     last_known: Option<(Digest, Analysis)>,
     libraries: Libraries,
     confined: function_vm::Confined,
-    /// The change of the shared libraries that `libraries` has.
+    /// The version of the shared libraries that `libraries` reflects.
     libraries_version: u64,
-    /// The libraries are the shared texts of that version. A log or a primary changes them for one shard alone.
+    /// Whether `libraries` equals the shared libraries at `libraries_version`. A replay from the log or a primary
+    /// changes only one shard's.
     mirrors_libraries: bool,
     /// How often the cache had been flushed when `vm` last ran a script.
     flushes: u64,

@@ -11,14 +11,14 @@ const MAX_DELETED: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct LibraryChange {
     pub(crate) name: String,
-    /// In Unix microseconds; 0 if it was before the start of every member.
+    /// The time of the change in Unix microseconds, or 0 if it precedes the start of every member.
     pub(crate) at: u64,
     /// None if it was deleted.
     pub(crate) code: Option<Bytes>,
 }
 
 impl SharedLibraries {
-    /// A change is later than the one before, whatever the clocks say.
+    /// Records the time of a library's change. It is always later than the previous one, even if the clocks disagree.
     pub(super) fn note_change(&mut self, name: &str, at: u64) {
         let after = self.changed_at.get(name).map_or(0, |before| before + 1);
         self.changed_at.insert(name.into(), at.max(after));

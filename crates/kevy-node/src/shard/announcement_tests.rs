@@ -29,7 +29,7 @@ pub(super) fn configure(process: &mut Process, name: &str, value: &str) {
     assert_eq!(process.shards[0].poll_close(), Some(client.1));
 }
 
-/// Moves the clocks of all shards on, and carries what follows.
+/// Advances the clocks of all shards, and delivers the resulting messages.
 pub(super) fn pass(process: &mut Process, now_ms: u64) {
     for shard in &mut process.shards {
         shard.handle_time(Now {
@@ -217,7 +217,7 @@ fn writes_wait_exactly_until_a_pause_ends() {
 }
 
 #[test]
-fn an_unpause_lets_everybody_go_on() {
+fn client_unpause_resumes_all_paused_clients() {
     let mut process = Process::new(2, 11);
     let client = connect(&mut process, 0, 0);
     let writer = connect(&mut process, 1, 0);

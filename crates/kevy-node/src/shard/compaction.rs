@@ -7,13 +7,13 @@ use kevy_engine::keyspace::Compaction;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// The waste that is always tolerated: a part of what is held, and this many bytes more.
+/// The fragmentation that is always tolerated: a fraction of the used memory, plus a number of bytes.
 const TOLERATED: (u64, u64) = (10, 8 << 20);
 /// A process that has outgrown `maxmemory` tolerates only this part of it.
 const LIMIT_PART: u64 = 64;
-/// A pass has made progress if it has moved this part of the shard's keys, and less than the pass before.
+/// A pass counts as progress if it moved 1/N of the shard's key memory, for this N, and less than the previous pass.
 const PROGRESS_PART: u64 = 64;
-/// The shortest and the longest pause between passes. Freed pages take the shortest to show in the size of the process.
+/// The shortest and the longest pause between passes. The shortest lets freed pages show in the resident size.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(1000));
 /// After a step the shard waits this many times as long as it took.
 const STEP_PAUSE_FACTOR: u32 = 3;
@@ -23,9 +23,9 @@ const STEP_PAUSE_FACTOR: u32 = 3;
 pub(super) struct Heap {
     /// Resident memory beyond what the process began with.
     pub(super) grown: u64,
-    /// What all shards know that they hold.
+    /// The memory that all shards account for.
     pub(super) held: u64,
-    /// `maxmemory` with what it leaves out.
+    /// `maxmemory` plus the memory that does not count towards it.
     pub(super) limit: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ struct LastPass {
     ended: Instant,
     moved_bytes: u64,
     pause: Duration,
-    /// The least waste since it ended.
+    /// The lowest fragmentation since the pass ended.
     least_waste: u64,
 }
 
@@ -117,7 +117,7 @@ impl Compactor {
 mod tests {
     use super::*;
 
-    /// The tenths of a second at which passes begin within a minute, for 100 MB that are held. The callbacks speak of MB.
+    /// Simulates a minute with 100 MB in use, and returns the start of each pass in tenths of a second. The callbacks use MB.
     fn passes(
         limit: Option<u64>,
         grown: impl Fn(u64) -> u64,
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn passes_become_rare_unless_they_make_progress() {
+    fn compaction_backs_off_while_passes_make_no_progress() {
         assert_eq!(passes(None, |_| 200, |_| 0), [0, 16, 80, 336]);
         assert_eq!(passes(None, |_| 200, |_| 50), [0, 4, 20, 84, 340]);
         assert_eq!(
@@ -155,13 +155,13 @@ mod tests {
     }
 
     #[test]
-    fn new_waste_ends_a_long_pause() {
+    fn new_fragmentation_ends_the_compaction_backoff() {
         let grown = |tenth| if tenth < 200 { 200 } else { 210 };
         assert_eq!(passes(None, grown, |_| 0)[..5], [0, 16, 80, 200, 216]);
     }
 
     #[test]
-    fn steps_take_a_quarter_of_the_time() {
+    fn compaction_takes_a_quarter_of_the_time() {
         let (mut compactor, now) = (Compactor::default(), Instant::default());
         let (grown, held, limit) = (1 << 30, 0, None);
         compactor.plan(Heap { grown, held, limit }, now);

@@ -1,4 +1,4 @@
-//! Hands what happens on a connection to the part that owns it.
+//! Dispatches connection events to the component that owns the connection.
 
 use super::{BLOCKED_INPUT_BYTES, Shard};
 use crate::base::{Door, Env, Peer, Slot};
@@ -14,7 +14,7 @@ use kevy_proto::ids::ShardId;
 /// From this size on output does not wait for the other connections of its turn.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
-/// The part that a connection belongs to.
+/// The component that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Clients,
@@ -123,7 +123,7 @@ impl Shard {
                     .add_session(&mut self.env, &mut self.metrics, slot, peer);
             }
             Door::Replication if self.env.id() != ShardId(0) => {
-                // A host need not know that shard 0 has the stream.
+                // Only shard 0 serves replicas. The connection is passed on here, so that hosts need not know that.
                 self.env.sockets().pass_on(slot, ShardId(0), peer);
                 return self.env.sockets().close(slot);
             }
@@ -261,7 +261,8 @@ impl Shard {
         self.clients.count_memory(&self.env, slot);
     }
 
-    /// The client has closed its side: what it sent still runs, and is answered. Said again, it means that the client is gone.
+    /// Handles the end of a client's input. Earlier requests still run and are answered. A second call means that the
+    /// client is gone.
     pub fn handle_disconnected(&mut self, slot: Slot) {
         if self.close_link(slot) {
             return;
@@ -409,7 +410,7 @@ impl Shard {
         self.env.sockets().poll_readable()
     }
 
-    /// Whether [`Shard::poll_readable`] has somebody.
+    /// Whether [`Shard::poll_readable`] would return a session.
     pub fn has_readable(&self) -> bool {
         self.env.has_readable() && !self.is_congested()
     }

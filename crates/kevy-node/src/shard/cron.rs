@@ -107,7 +107,7 @@ impl Shard {
         }
     }
 
-    /// How often the shard looks after what nobody asked for: expired keys, idle clients (`hz`).
+    /// The interval of periodic work such as expiry and idle timeouts (`hz`).
     fn cron_interval(&self) -> Duration {
         Duration::from_secs(1) / self.env.settings().server.hz.max(1)
     }

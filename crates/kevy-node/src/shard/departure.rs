@@ -58,7 +58,7 @@ impl Shard {
             }
         } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
             self.handle_shutdown();
-            // A first replica has come just now, so other shards leave the shutdown to this one.
+            // If a first replica has only just connected, the other shards rely on shard 0 to shut them down.
             if self.env.id() == ShardId(0) && self.replication.is_none() && self.may_have_replicas()
             {
                 self.shut_all_down();
@@ -131,7 +131,8 @@ impl Shard {
         }
     }
 
-    /// A shard's part in a round. Once another node leads, paused writers get `-READONLY` and can go there.
+    /// Pauses this shard's writes for a shutdown, and reports to shard 0. Once another node leads, paused writers get
+    /// `-READONLY`.
     pub(super) fn prepare_shutdown(&mut self, id: TransactionId) {
         self.pause_for_shutdown(!self.is_replica());
         self.log_all();

@@ -10,7 +10,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
 
 impl Shard {
-    /// On shard 0, after the election or the scopes have had their turn.
+    /// Updates the shared view of the group. Shard 0 calls this after driving the election or the scopes.
     pub(super) fn update_group(&mut self) {
         let now = self.env.now().monotonic;
         let status = match (self.elector(), &self.scopes) {
@@ -82,7 +82,7 @@ impl Shard {
                 let last = self
                     .commands
                     .kind_of(session.client.last_command.as_bytes());
-                // Members that forward choose their writers themselves.
+                // The links of forwarding members are spared too, since those members find the writer themselves.
                 session.is_sentinel
                     || session.client.last_command.starts_with("sentinel")
                     || session.forwarded.is_off
@@ -109,7 +109,7 @@ impl Shard {
             .map(|of| of.slot)
             .collect();
         slots.into_iter().for_each(|slot| self.end_session(slot));
-        // The other writes are refused, which tells that nothing was done.
+        // The remaining paused writes are refused, so their clients know that they had no effect.
         self.pause_for_failover(false);
         self.end_sessions();
     }

@@ -97,7 +97,7 @@ impl Shard {
             let was_faulty = log.fault().is_some();
             let news = log.handle_done(env, task, result);
             let has_changed = was_faulty != log.fault().is_some();
-            // Shard 0 feeds the replicas, and has all else that waits for the disk.
+            // Shard 0 may need a wake-up, since it feeds the replicas and owns all other work that waits for the disk.
             if env.id() != ShardId(0)
                 && (has_changed || task != DiskTask::LogWrite || log.has_news_for_stream())
             {
@@ -172,7 +172,7 @@ impl Shard {
         self.with_replication(|_, _| {});
     }
 
-    /// Looks how far replicas are: what waited for them goes on. Called once per turn.
+    /// Releases the replies whose writes enough replicas have acknowledged. Called once per turn.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
         let Some(is_primary) = self.replication.as_deref().map(|of| !of.is_replica()) else {

@@ -114,7 +114,8 @@ impl Shard {
         }
     }
 
-    /// A message may change what the requests in the open batch were admitted under. A mark also tells that all earlier ones have run.
+    /// Flushes the open batch before a message that may change what is admitted. A scope barrier also requires all
+    /// earlier batches to have run.
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
             self.finish_batches();

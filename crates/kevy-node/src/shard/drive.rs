@@ -28,8 +28,7 @@ pub const READ_BUFFER_BYTES: usize = 256 * 1024;
 pub const READS_PER_TURN: usize = 2;
 /// How many messages are handled before connections get their turn again.
 pub const MESSAGES_PER_TURN: usize = 1024;
-/// After a read of this many bytes the shard asks for the spread again, since a turn of deep
-/// pipelines can take long.
+/// After a read of this many bytes the shard lets the host rebalance connections, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
 /// How often a turn writes the log before it sends its replies: for itself, and for the shards that came meanwhile.
 const WRITES_PER_TURN: usize = 2;
@@ -130,7 +129,7 @@ struct Driver {
     has_work_left: bool,
     /// Operations on files that have not ended.
     operations: usize,
-    /// Events that have not been handled: also in the middle of a script they can be looked at.
+    /// The unhandled events. They are shared, so that they can be handled during a slow script too.
     pending: Pending,
 }
 
@@ -152,7 +151,7 @@ impl Driver {
         }
     }
 
-    // `perfgate --instructions` counts what runs below this name.
+    // `perfgate --instructions` measures this function by name, including its callees.
     #[inline(never)]
     fn turn<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         // Queue the events first, because a slow script may begin, or be waited for, in any
@@ -376,6 +375,7 @@ impl Driver {
                             .get_or_insert(shard.env.now().monotonic + RELEASE_INTERVAL);
                         self.balance(shard, host);
                     }
+                    // A short read has drained the socket, so another read would find nothing.
                     if count < self.buffer.len() {
                         return;
                     }
@@ -384,6 +384,7 @@ impl Driver {
                 Received::Closed => return shard.handle_disconnected(slot),
             }
         }
+        // Readiness is edge-triggered, so a connection with input left has to be remembered.
         if !self.unread.contains(&slot) {
             self.unread.push_back(slot);
         }
@@ -458,7 +459,8 @@ fn send_replies<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
         } else if let Some((to, peer)) = shard.env.sockets().take_passed(slot) {
             host.borrow_mut().pass_on(slot, to, peer);
         } else if shard.env.sockets().take_stopper(slot) && shard.is_shutting_down() {
-            // Whoever has sent `SHUTDOWN` takes the end of the connection for the end of the server, and may use its files next.
+            // The sender of `SHUTDOWN` may use the server's files once its connection closes, so it stays open until
+            // the process exits.
             host.borrow_mut().close_at_exit(slot);
         } else {
             host.borrow_mut().close(slot);

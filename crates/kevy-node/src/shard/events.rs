@@ -1,4 +1,4 @@
-//! Calls the parts of a shard, and carries out the events that they report.
+//! Calls the components of a shard, and carries out the events that they report.
 
 use super::Shard;
 use crate::base::Env;
@@ -90,7 +90,7 @@ impl Shard {
         }
     }
 
-    /// Calls the part in elections, on shard 0 and once the data is loaded.
+    /// Calls the election component, on shard 0 and once the data is loaded.
     pub(super) fn with_election<R>(
         &mut self,
         call: impl FnOnce(&mut ElectionState, &mut election::Context<'_>) -> R,
@@ -117,7 +117,7 @@ impl Shard {
         self.election.as_ref()?.elector()
     }
 
-    /// Calls this shard's part in scopes, once its log is open.
+    /// Calls this shard's scope component, once the log is open.
     pub(super) fn with_scopes<R>(
         &mut self,
         call: impl FnOnce(&mut Scoping, &mut scopes::Context<'_>) -> R,
@@ -168,7 +168,7 @@ impl Shard {
 
     #[inline(never)]
     fn dispatch_pending_events(&mut self) {
-        // All are taken first: carrying one out may wait for a latch, and other handlers run meanwhile.
+        // Take all events first: handling one may wait for a latch, during which other handlers run.
         let of_log = self.durability.take_events();
         let of_replication = self
             .replication

@@ -46,7 +46,7 @@ impl Shard {
         }
     }
 
-    /// Returns whether no entry is left.
+    /// Applies the pending entries of the primary. Returns whether none is left.
     fn apply_pending(&mut self) -> bool {
         let Some(replication) = self.replication.as_deref_mut() else {
             return true;
@@ -116,7 +116,7 @@ impl Shard {
         if self.with_replication(Replication::poll_installed) == Some(true) {
             self.latch_all();
             self.with_own_log(|log, _, _| log.forget_copies());
-            // The position is logged when the state is shown.
+            // The snapshot gets an unknown position. The real one is logged when the node serves reads again.
             self.begin_saving(SaveKind::Rewrite, Some(&Position::doubtful()));
         }
         self.stores.release();

@@ -55,7 +55,7 @@ impl DataSource {
     }
 }
 
-/// Why a directory was left as it is, or half changed. Trying again goes on from there.
+/// Why a directory could not be set aside or reset completely. A retry continues where this attempt stopped.
 #[derive(Debug)]
 pub struct HealingError(String);
 
@@ -142,7 +142,7 @@ pub async fn reset(disk: &mut impl Disk, unix_ms: i64) -> Result<Option<String>,
 /// # Errors
 /// If the disk fails, or a newer version has written the member's state.
 pub async fn mark_incomplete(disk: &mut impl Disk) -> Result<bool, HealingError> {
-    // Either file may be left from an earlier configuration.
+    // Both state files are updated, because either may be left from an earlier configuration.
     Ok(withdraw_copies(disk).await? | withdraw_vote(disk).await?)
 }
 

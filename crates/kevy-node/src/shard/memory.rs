@@ -14,7 +14,7 @@ pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Memory {
     next_release: Instant,
     compactor: Compactor,
-    /// This shard's part of what all know that they hold.
+    /// This shard's last published share of the accounted memory.
     published_bytes: u64,
 }
 

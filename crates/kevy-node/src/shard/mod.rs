@@ -89,7 +89,7 @@ pub struct Shard {
     lifecycle: Lifecycle,
 }
 
-/// What a shard keeps between its start and its end that is no part's.
+/// The state of a shard that belongs to none of its components.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Lifecycle {
@@ -101,21 +101,21 @@ struct Lifecycle {
     early_peers: Vec<(host::Slot, host::Peer)>,
     /// On shard 0: clients that wait for the log or for replicas.
     waits: crate::replication::Waits,
-    /// On shard 0 of a member.
+    /// The keep-alive connections. Set on shard 0 of a member.
     keep_alive_links: Option<Box<KeepAliveLinks>>,
     next_cron: Instant,
     /// On shard 0: when it tries again to latch all stores for a snapshot.
     snapshot_at: Option<Instant>,
     /// On shard 0: all shards were told to let writes wait for a change of primary.
     is_holding: bool,
-    /// A database has keys that clients cannot select, and the log has said so.
+    /// A warning was logged that a database has keys that clients cannot select.
     has_hidden_database: bool,
     memory: memory::Memory,
     shutdown: Shutdown,
-    /// The shutdown ends the log. What a primary still sends would follow the entry that says so.
+    /// The shutdown is closing the log. Nothing from a primary may be applied, since it would follow the shutdown marker.
     is_closing_log: bool,
     departure: Option<Departure>,
-    /// At work only on shard 0.
+    /// Runs saves and log switches. Only shard 0 uses it.
     keeper: keeper::Keeper,
     /// The host is still to close the files of a log that has ended.
     has_ended_log: bool,
@@ -237,7 +237,7 @@ impl Shard {
         if !self.durability.has_log() {
             self.stores.begin_collection();
             self.review_waits();
-            // A cut may have been owed when the log ended.
+            // The Redis replicas may still be owed the writes from before the log was closed.
             return self.take_due_redis_cut();
         }
         self.stores.refresh_admission();
@@ -298,7 +298,7 @@ impl Shard {
     #[doc(hidden)]
     pub fn deliver(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
-        // Any message may stand for a wake-up.
+        // No separate wake-up is sent while another message is queued, so every message counts as one.
         self.durability.look_again();
         if let Message::Join(shared) = message {
             self.join(shared);

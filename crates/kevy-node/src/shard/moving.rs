@@ -26,7 +26,7 @@ impl Shard {
     ) -> bool {
         // This delivers the mail, and removes ended watches and waits from the stores before another shard can add new ones.
         self.handle_local();
-        // Shards begin and end these states one after the other, and a client must not see that.
+        // Shards enter and leave these states at different moments, and a client that moved could observe that.
         if self.durability.is_starting()
             || !self.stores.has_joined()
             || self.is_shutting_down()

@@ -50,7 +50,7 @@ fn limit(process: &mut Process, limits: &str) {
 }
 
 #[test]
-fn confirmations_count_as_in_redis() {
+fn subscription_confirmations_carry_the_same_counts_as_in_redis() {
     let mut process = Process::new(2, 1);
     let client = connect(&mut process, 1, 0);
     let mut expect = |request: &str, replies: &[&[&str]]| {
@@ -226,7 +226,7 @@ fn messages_of_one_connection_keep_their_order() {
 
 /// Whoever got the message finds what its publisher wrote before, whatever the order in which shards get to work.
 #[test]
-fn a_message_comes_after_what_its_publisher_did_before() {
+fn a_message_is_delivered_only_after_the_earlier_writes_of_its_publisher() {
     for seed in 0..100 {
         let mut process = Process::new(3, seed);
         let key = key_on("k", 2, 3);

@@ -64,7 +64,7 @@ impl Shard {
         });
     }
 
-    /// Once a cron, with the own store latched.
+    /// Reports to the receiver. The cron calls this with the shard's own store latched.
     pub(super) fn report(&mut self) {
         let Some(mut reporting) = self.lifecycle.reporting.take() else {
             return;
@@ -106,7 +106,7 @@ impl Shard {
         } else {
             !self.env.starts_as_replica()
         };
-        // A rolling restart has to go on before there is a primary again.
+        // While `scopes` is being edited, a member is ready without a primary, or a rolling restart could not proceed.
         let is_editing = view.as_ref().is_some_and(|view| view.is_editing());
         *has_joined |= has_synced && (primary != Some(None) || is_editing);
         let not_primary = match primary {

@@ -237,7 +237,7 @@ impl Shard {
         ) {
             self.ensure_replication();
         }
-        // What a Redis has sent may still be in the lanes.
+        // Commands from a Redis primary may be committed but not logged yet.
         self.log_all();
         let leads = matches!(message, ShardMessage::Lead { .. });
         let stops = matches!(message, ShardMessage::StopFollowing);

@@ -19,7 +19,7 @@ pub(super) enum Shutdown {
     /// Replies that are outstanding are still sent, until the grace is over.
     Draining {
         until: Instant,
-        /// How many shards still serve messages for their own sessions; zero, and we may go.
+        /// How many other shards still have sessions that may need this one. It may exit at zero.
         others_left: u16,
         said_goodbye: bool,
     },

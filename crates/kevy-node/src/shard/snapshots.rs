@@ -8,7 +8,8 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Position;
 use std::time::Duration;
 
-/// When a snapshot is tried again whose stores a slow command has held. Each attempt holds the other stores for a few milliseconds.
+/// The delay before retrying a snapshot that a slow command has blocked. Each attempt holds the other stores for a few
+/// milliseconds.
 const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 impl Shard {
@@ -127,7 +128,8 @@ impl Shard {
             return;
         };
         replication.drive_full_sync();
-        // This precedes the snapshot for such a replica, so that it can apply all entries behind that.
+        // Derived effects are turned off before the snapshot for a replica that cannot apply them, so that none follows
+        // the snapshot.
         if let Some(needs_values) = replication.poll_needs_values() {
             self.latch_all();
             self.env

@@ -50,7 +50,7 @@ pub async fn resume_removed_scopes(
     remove(disk, SCOPE_MEMORY_FILE).await
 }
 
-/// Before the shards are started again. A crash in here is like one before it.
+/// Prepares the directory for a restart of the shards. A crash during this has the same result as one before it.
 ///
 /// # Errors
 /// If the disk fails.

@@ -210,7 +210,7 @@ fn pipelined_replies_keep_their_order_over_shards() {
         let length = n.to_string().len();
         let _ = write!(expected, "+OK\r\n${length}\r\n{n}\r\n${length}\r\n{n}\r\n");
     }
-    // In pieces that cut requests anywhere.
+    // Send the pipeline in chunks that split requests at arbitrary points.
     for piece in pipeline.as_bytes().chunks(777) {
         process.send(client, piece);
         process.step();
@@ -223,7 +223,7 @@ fn pipelined_replies_keep_their_order_over_shards() {
 }
 
 #[test]
-fn commands_over_several_shards_answer_as_one() {
+fn commands_over_several_shards_give_one_merged_reply() {
     let mut process = Process::new(3, 3);
     let client = process.connect(2, 5, Door::Main);
     let [a, b, c] = [key_on("a", 0, 3), key_on("b", 1, 3), key_on("c", 2, 3)];
@@ -351,7 +351,7 @@ fn a_command_that_finds_no_memory_on_one_shard_changes_nothing_on_any() {
 
 /// Both keys have one deadline. It passes by the clock of the other shard alone.
 #[test]
-fn keys_of_one_deadline_are_seen_or_missed_together() {
+fn keys_with_the_same_deadline_expire_together_across_shards() {
     for meddler in ["active expiry", "another reader"] {
         let mut process = Process::new(2, 11);
         let at = |millis: i64| Now {
@@ -477,7 +477,7 @@ fn a_shutdown_sends_outstanding_replies_first() {
 fn a_shard_that_has_missed_the_messages_of_a_shutdown_stops_too() {
     let mut process = Process::new(2, 8);
     process.shards[0].handle_shutdown();
-    // The second is busy until the first has gone, and no message passes.
+    // The second shard is busy until the first has exited, and no message is delivered.
     for (shard, from_s) in process.shards.iter_mut().zip([0, 10]) {
         for second in from_s..from_s + 10 {
             shard.handle_time(Now {

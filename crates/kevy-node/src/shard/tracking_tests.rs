@@ -60,7 +60,7 @@ fn a_reader_gets_one_invalidation_for_a_changed_key() {
 }
 
 #[test]
-fn listeners_hear_of_prefixes_wherever_the_keys_are() {
+fn bcast_clients_get_invalidations_for_their_prefixes_from_all_shards() {
     let mut process = Process::new(4, 2);
     let writer = connect_resp3(&mut process, 3, 0);
     let listener = connect_resp3(&mut process, 0, 0);

@@ -27,7 +27,7 @@ impl Shard {
         self.end_waits(None);
     }
 
-    /// Answers the waits that are over. That of `stopped` is over in any case.
+    /// Answers the waits that have ended, and that of `stopped` regardless of its progress.
     #[inline(never)]
     pub(super) fn end_waits(&mut self, stopped: Option<Caller>) {
         let (mut waits, log) = (

@@ -33,7 +33,7 @@ impl Admission {
 /// What a shard knows of admission.
 #[derive(Debug, Default)]
 pub(super) struct AdmissionView {
-    /// What it has published.
+    /// What this shard has published.
     own: Admission,
     /// What the others had published at `version`.
     others: Admission,

@@ -15,12 +15,13 @@ const EARLY_LOG_BYTES: usize = 64 * 1024;
 /// What one shard keeps about its commits.
 #[derive(Debug, Default)]
 pub(super) struct Committing {
-    /// How many barriers the unit at work has staged, and the number of the first in the process once it commits.
+    /// The number of cross-store ordering points that the running unit has staged, and the process-wide number of the
+    /// first once it commits.
     barriers: u64,
     first_barrier: u64,
-    /// The command at work runs on every store, and its effects without a key are this barrier.
+    /// Set while a command runs on every store: the barrier under which its keyless effects are logged once.
     flush: Option<u64>,
-    /// The shard has committed or unpinned, and has not collected since.
+    /// This shard has committed or unpinned an epoch since it last moved commits to the log.
     owes_collection: bool,
     /// A commit has filled a lane to [`EARLY_LOG_BYTES`].
     has_large_commits: bool,
@@ -33,7 +34,7 @@ impl Stores {
         &self.shared.lanes
     }
 
-    /// Stages the effects of the command at work in a latched store. Long ones move there with their buffer if nobody else reads them.
+    /// Stages the effects of the running command in a latched store. Long ones move there with their buffer if nobody else reads them.
     #[inline]
     pub(crate) fn stage_effects(&mut self, env: &Env, id: ShardId) {
         if let Some(barrier) = self.committing.flush {
@@ -102,7 +103,7 @@ impl Stores {
         self.committing.barriers - 1
     }
 
-    /// Gives the barriers of the unit at work their place among all others. Its commits follow, under the same latches.
+    /// Gives the barriers of the running unit their place among all others. Its commits follow, under the same latches.
     #[inline]
     pub(crate) fn number_barriers(&mut self) {
         if self.committing.barriers > 0 {
@@ -170,7 +171,7 @@ impl Stores {
         self.committing.owes_collection = true;
     }
 
-    /// The shard is about to collect, or has no log to collect for.
+    /// Clears the duty to move commits to the log, because the shard is about to do so or has no log.
     #[inline]
     pub(crate) fn begin_collection(&mut self) {
         self.committing.owes_collection = false;

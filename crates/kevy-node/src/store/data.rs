@@ -120,7 +120,7 @@ impl Store {
         }
     }
 
-    /// What `maxmemory` counts of it: the keys that this node writes, and who has cached which keys.
+    /// The store's memory that counts towards `maxmemory`: the keys that this node writes, and the tracking table.
     #[inline]
     pub(super) fn own_bytes(&self) -> usize {
         self.keyspace.own_usage().bytes + self.tracking.heap_bytes()
@@ -138,7 +138,7 @@ impl Store {
         !self.watches.is_empty() || !self.tracking.is_idle() || !self.waiters.is_empty()
     }
 
-    /// The keys, with `database` selected. Any other may be selected between uses.
+    /// Selects `database` and returns the keyspace. The selection may change between calls.
     #[inline]
     pub(crate) fn database(&mut self, database: u32) -> &mut Keyspace {
         self.keyspace.select(database);
@@ -187,7 +187,8 @@ pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings) {
     keyspace.set_eviction_samples(settings.memory.maxmemory_samples);
 }
 
-/// The key that an effect concerns; none if it concerns whole databases. For a change of libraries, some word.
+/// The key that an effect concerns, or `None` if it concerns whole databases. The result is meaningless for a change of
+/// libraries.
 pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
     if effect.at(0) == b"FUNCTION" {
         return effect.get(1);

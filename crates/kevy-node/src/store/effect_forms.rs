@@ -23,7 +23,8 @@ impl EffectForms {
 }
 
 impl Stores {
-    /// Chooses how the next flush or swap of scopes is logged. All stores must agree, although each drops its tap by itself.
+    /// Chooses how the next flush or swap of scopes is logged. All stores must use one form, although each stops
+    /// feeding Redis replicas on its own.
     pub(super) fn choose_flush_form(&mut self, env: &Env) {
         let needs_keys = env.all_shards().any(|id| {
             let store = self.get(id);

@@ -25,15 +25,14 @@ pub(super) const SPINS: u32 = 128;
 /// How long one wait lasts. Between two the caller looks for a slow script.
 pub(super) const WAIT: Duration = Duration::from_millis(5);
 
-/// Two crons have found the same holder, or somebody has waited for it in vain.
+/// The count at which a store is stalled: two crons have seen the same latch holder, or a wait for the latch has timed out.
 const STALLED: u8 = 2;
 
 /// All stores of a process.
 #[derive(Debug)]
 pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
-    /// For each store: how often the present holder of its latch was found there, up to
-    /// [`STALLED`].
+    /// For each store: how many checks have seen the current holder of its latch, up to [`STALLED`].
     stalled: Box<[AtomicU8]>,
     /// For each store: how many of its queued parts and running units may take long.
     long_work: Box<[CachePadded<AtomicU32>]>,
@@ -43,7 +42,7 @@ pub(super) struct Table {
 #[derive(Default)]
 pub(super) struct Latch {
     pub(super) guard: Option<ArcMutexGuard<RawMutex, Store>>,
-    /// The unit at work uses the store.
+    /// The running unit uses the store.
     is_used: bool,
     /// The hold counts as long work until it ends.
     is_long: bool,
@@ -73,7 +72,7 @@ impl Table {
 }
 
 impl Stores {
-    /// The stores of the unit at work, in the order in which it came to them.
+    /// The stores of the running unit, in the order in which it came to them.
     #[inline]
     pub(crate) fn held(&self) -> &[ShardId] {
         &self.held
@@ -126,7 +125,7 @@ impl Stores {
         self.held.push(id);
     }
 
-    /// A store of the unit at work. An exclusive unit may ask for any.
+    /// A store of the running unit. An exclusive unit may ask for any.
     #[inline]
     pub(crate) fn get(&mut self, id: ShardId) -> &mut Store {
         self.with_effects(id).0
@@ -147,7 +146,7 @@ impl Stores {
         self.get(self.own)
     }
 
-    /// As [`Stores::get`], with the effects of the command at work.
+    /// As [`Stores::get`], with the effects of the running command.
     #[inline]
     pub(crate) fn with_effects(&mut self, id: ShardId) -> (&mut Store, &mut Effects) {
         if !self.latches[id.index()].is_used {
@@ -238,7 +237,7 @@ impl Stores {
         assert!(before > 0, "the work was counted");
     }
 
-    /// Counts the unit at work as long work on each of its stores, until their latches are released.
+    /// Counts the running unit as long work on each of its stores, until their latches are released.
     pub(crate) fn hold_for_long(&mut self) {
         for id in &self.held {
             if !std::mem::replace(&mut self.latches[id.index()].is_long, true) {

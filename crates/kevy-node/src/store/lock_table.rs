@@ -151,7 +151,7 @@ impl LockTable {
             self.queues.remove(&key);
             return;
         }
-        // Only the front can have become free: its run of readers, or one writer.
+        // Only the front of the queue can have become grantable: consecutive readers, or one writer.
         for (position, &(waiting, access)) in queue.iter().enumerate() {
             if access == Access::Exclusive && position > 0 {
                 break;
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_go_together_and_do_not_overtake_a_waiting_writer() {
+    fn readers_share_a_lock_and_do_not_overtake_a_waiting_writer() {
         let mut table = LockTable::new();
         let (r1, held1) = table.enqueue(keys(&[1], Access::Shared));
         let (r2, held2) = table.enqueue(keys(&[1], Access::Shared));

@@ -6,7 +6,7 @@ use kevy_log::epochs::Records;
 /// A store's side of the log.
 #[derive(Debug, Default)]
 pub(crate) struct LogBuffer {
-    /// The effects of the unit at work.
+    /// The effects of the running unit.
     pub(crate) staged: Records,
     /// The epoch of the last commit that a client could see. Replies wait for it.
     shown: u64,
@@ -18,7 +18,7 @@ impl LogBuffer {
         !self.staged.is_empty()
     }
 
-    /// Whether all that is staged is a piece of a hidden value.
+    /// Whether the staged effects are only a piece of a large value that clients cannot see yet.
     pub(crate) fn has_staged_piece(&self) -> bool {
         is_hidden_piece(self.staged.requests())
     }

@@ -62,16 +62,16 @@ pub(crate) struct Stores {
     shared: Arc<SharedStores>,
     /// One entry for each shard.
     latches: Vec<Latch>,
-    /// The stores that the unit at work uses, and those whose latches are to be released.
+    /// The stores that the running unit uses, and those whose latches are to be released.
     held: Vec<ShardId>,
     locked: Vec<ShardId>,
     permit: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
     is_exclusive: bool,
     /// Held while this shard shares the permit.
     share: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
-    /// By [`Sharing`].
+    /// Counters, indexed by [`Sharing`].
     counts: [Cell<u64>; Sharing::FIELDS.len()],
-    /// Effects of the command at work.
+    /// Effects of the running command.
     effects: Effects,
     /// What this shard and the others have published about refusals.
     admission: AdmissionView,

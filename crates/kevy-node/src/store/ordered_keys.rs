@@ -7,7 +7,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 
-/// Each key has two of so many counters.
+/// The size of the Bloom filter. Each key maps to two counters.
 const COUNTERS: usize = 4096;
 
 /// Counts ordered waiters by slot. Counts rise only under the permit, so its holder misses none.
@@ -54,7 +54,7 @@ impl OrderedKeys {
         self.total.load(Relaxed) > 0
     }
 
-    /// True for all of the keys, and for few others.
+    /// Whether the filter may contain a key. False positives are rare, and there are no false negatives.
     #[inline]
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
         self.any()

@@ -57,7 +57,7 @@ impl Stores {
     fn await_sharers(&self) -> bool {
         if self.has_permit() {
             self.count(Sharing::PermitLocks);
-            // Of this fence and a sharer's, one comes first. So the sharer sees the permit taken, or is seen here.
+            // This fence pairs with that of a sharer: either the sharer sees the permit taken, or this shard sees the sharer.
             fence(SeqCst);
             for share in self
                 .shared

@@ -17,9 +17,10 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 const UNKNOWN: i64 = i64::MAX;
 /// The progress of a store that has evicted as many keys as it holds.
 const TURNOVER: u64 = 1 << 24;
-/// Among equal scores, a store may be so far ahead of another. It makes up for being behind by at most four times that.
+/// How far a store's eviction progress may lead another's when their scores are equal. A store catches up by at most
+/// four times this.
 const LEAD: u64 = TURNOVER / 64;
-/// A store that has grown by this part may have better victims than it says.
+/// A store that has grown by this fraction may have better victims than its published scores say.
 const GROWTH_PART: usize = 32;
 
 /// The memory use and eviction scores of all stores. Maintained only under `maxmemory`.
@@ -27,7 +28,7 @@ const GROWTH_PART: usize = 32;
 pub(super) struct Ranking {
     /// The sum of [`Store::own_bytes`], each rounded up by at most twice [`credit_bytes`].
     own_bytes: CachePadded<AtomicUsize>,
-    /// The age of `allkeys-tinylfu`.
+    /// The shared clock by which `allkeys-tinylfu` ages its counts.
     age: CachePadded<AtomicU32>,
     by_store: Box<[CachePadded<Published>]>,
 }
@@ -52,7 +53,7 @@ struct Rank {
     /// As in [`Victims`].
     cut: i64,
     bar: i64,
-    /// What it has evicted, in parts of its keys.
+    /// The store's evictions so far, relative to its number of keys.
     progress: u64,
 }
 
@@ -84,12 +85,14 @@ impl Ranking {
         }
     }
 
-    /// Returns whether it has written the counter that all stores share.
+    /// Publishes a store's memory use. Returns whether that wrote to the shared counter.
     pub(super) fn report(&self, id: ShardId, store: &mut Store) -> bool {
         let used = store.own_bytes();
+        // The store reports more than it uses, so small changes in either direction leave the shared counter alone.
         let is_outdated = !(used..=used + 2 * store.credit_bytes).contains(&store.reported_bytes);
         if is_outdated {
             let before = std::mem::replace(&mut store.reported_bytes, used + store.credit_bytes);
+            // The wrapping difference also subtracts correctly when the store has shrunk.
             self.own_bytes
                 .fetch_add(store.reported_bytes.wrapping_sub(before), Relaxed);
         }
@@ -215,7 +218,7 @@ impl Stores {
         victims
     }
 
-    /// So many keys of a latched store were evicted.
+    /// Records the number of keys evicted from a latched store.
     pub(crate) fn note_evicted(&mut self, id: ShardId, count: usize) {
         let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
         let furthest = ranking.ranks().map(|(_, of)| of.progress).max();

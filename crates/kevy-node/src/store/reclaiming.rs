@@ -106,7 +106,7 @@ impl Stores {
         has_more
     }
 
-    /// Publishes what this shard knows that it holds, in place of `before`. Returns the sum over all shards.
+    /// Publishes this shard's accounted memory in place of `before`. Returns the sum over all shards.
     pub(crate) fn publish_held_bytes(&self, before: u64, bytes: u64) -> u64 {
         let change = bytes.wrapping_sub(before);
         self.shared

@@ -25,7 +25,7 @@ const TOO_MUCH: &str = "more than 2 GiB were written at once";
 /// The feed of the process, while there is one.
 #[derive(Debug, Default)]
 pub(crate) struct RedisFeed {
-    /// Counts its openings and closings: odd while it is open.
+    /// Incremented whenever the feed opens or closes, so it is odd while the feed is open.
     generation: AtomicU64,
     /// Something was written behind the last cut. The shard that sets this takes the next one.
     has_news: AtomicBool,
@@ -47,12 +47,12 @@ pub(crate) struct OpenFeed {
 pub(super) struct Tap {
     generation: u64,
     segment: Segment,
-    /// For replaying commands that do not depend on the time.
+    /// The time passed to replayed commands, whose results do not depend on it.
     now: Now,
 }
 
 impl RedisFeed {
-    /// Tells one feed from the next.
+    /// The number that distinguishes this feed from earlier and later ones.
     #[inline]
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(SeqCst)
@@ -217,7 +217,7 @@ impl Stores {
         }
         let shared = std::sync::Arc::clone(&self.shared);
         let (feed, now) = (&shared.redis_feed, env.now());
-        // Held until the replica has joined, or the feed would be closed as unused.
+        // The lock is held until the replica has joined, or the feed could be closed as unused.
         let mut open = feed.open.lock();
         if open.is_none() {
             let generation = feed.generation.fetch_add(1, SeqCst) + 1;
@@ -240,7 +240,7 @@ impl Stores {
         feed.generation()
     }
 
-    /// Keeps what is staged in a latched store with a tap, which is about to be committed.
+    /// Copies a latched store's staged effects for the Redis replicas, just before they are committed.
     #[inline(never)]
     pub(super) fn tap_staged(&mut self, id: ShardId) {
         let generation = self.redis_feed().generation();

@@ -37,7 +37,7 @@ pub(crate) struct SharedStores {
     pub(super) clock: CachePadded<ExpiryClock>,
     pub(super) ordered_keys: Arc<OrderedKeys>,
     pub(super) lazy_free: Arc<LazyFree>,
-    /// What all shards know that they hold in memory, as of their last crons.
+    /// The memory that all shards account for, as of their last crons.
     pub(super) held_bytes: AtomicU64,
     /// Set on a member with scopes.
     pub(super) feeds: Option<Arc<Feeds>>,

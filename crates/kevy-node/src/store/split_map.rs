@@ -78,7 +78,7 @@ impl<V> SplitMap<V> {
             .inspect(|_| self.len -= 1)
     }
 
-    /// Some key. Each segment is drawn as often as it gets a new key, so removing such keys keeps the segments even.
+    /// Picks an arbitrary key. Segments are chosen in proportion to their insertions, so removing such keys keeps them balanced.
     pub(super) fn any_key(&mut self) -> Option<&[u8]> {
         self.draws += 1;
         let first = segment_of(&self.draws.to_le_bytes(), self.segments.len());

@@ -37,7 +37,7 @@ pub(crate) struct BlockedRequest {
 /// What a unit must hold to serve a waiter. A waiter that needs the permit or more is *ordered*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Needs {
-    /// The store of all its keys.
+    /// Only the one store that has all of the waiter's keys.
     Store,
     /// The waiter pops from one of several stores. Its other keys are empty as long as it waits,
     /// because whoever writes them has the permit too.
@@ -265,7 +265,7 @@ impl Waiters {
         }
     }
 
-    /// The kinds of waiters that have a use for what `key` holds, each by the place of its first waiter.
+    /// The kinds of waiters that the value of `key` could serve, ordered by the arrival of their first waiter.
     pub(crate) fn suited(
         &self,
         key: KeyRef<'_>,

@@ -19,7 +19,7 @@ pub(crate) struct Watches {
 
 #[derive(Debug, Default)]
 struct WatchedKey {
-    /// Whether the key existed before the command at work; only kept up to date for commands that
+    /// Whether the key existed before the running command; only kept up to date for commands that
     /// empty the key space.
     existed: bool,
     /// The watchers that are not hit yet, each with whether the key existed when its watch began.
@@ -72,7 +72,7 @@ impl Watches {
         }
     }
 
-    /// A key has changed. Further changes are no news to its watchers, and so cost nothing.
+    /// Marks the watchers of a changed key. Later changes of the key then cost nothing.
     pub(crate) fn hit(&mut self, key: KeyRef<'_>) {
         if let Some(watched) = self.by_key.remove(&key) {
             self.mark(watched.watchers);
@@ -124,7 +124,8 @@ impl Store {
         }
     }
 
-    /// Whole databases were emptied or replaced: a key that was not there, and is not, has not changed.
+    /// Marks watchers after whole databases were emptied or replaced. A key that is missing both before and after has
+    /// not changed.
     pub(crate) fn hit_replaced(&mut self, is_replaced: impl Fn(KeyRef<'_>) -> bool, now: Now) {
         for (key, watched) in &self.watches.by_key {
             if is_replaced(key.borrowed())

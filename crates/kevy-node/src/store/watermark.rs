@@ -15,7 +15,7 @@ pub(crate) struct Watermark {
     settled: CachePadded<AtomicU64>,
     /// Epochs up to this one must not be acknowledged any more.
     given_up: AtomicU64,
-    /// A bit for each shard that is to be woken when either moves.
+    /// A bit for each shard to wake when `settled` or `given_up` advances.
     waiting: Box<[CachePadded<AtomicU64>]>,
     has_unstable_keys: AtomicBool,
     unstable_keys: Mutex<UnstableKeys>,
@@ -26,7 +26,7 @@ pub(crate) struct Watermark {
 /// While the log is stalled: the keys whose last change a crash or a failover could undo. Reads of others need not wait.
 #[derive(Debug, Default)]
 pub(crate) struct UnstableKeys {
-    /// Nothing is known of the keys that later epochs have changed.
+    /// The last epoch that this set covers. Later epochs may have changed any key.
     pub(crate) epoch: u64,
     pub(crate) keys: BTreeSet<Vec<u8>>,
 }
@@ -144,7 +144,7 @@ pub(crate) struct Dependencies {
     /// The first and the last of their epochs; 0 if there are none.
     first: u64,
     last: u64,
-    /// If they were seen on a primary that waits for replicas or a lease: the number of its view of scopes at the first of them.
+    /// On a primary that waits for replicas or a lease: the number of the scope view under which the first commit was seen.
     view: Option<u64>,
     /// The scopes that were written.
     scopes: ScopeSet,

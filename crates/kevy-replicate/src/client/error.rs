@@ -29,7 +29,7 @@ pub enum ReplicaError {
     /// The bytes received are not a valid replication message.
     #[error("the stream cannot be read: {0}")]
     Frame(#[source] WireError),
-    /// A message came where it has no place.
+    /// A message arrived that the protocol does not allow in this state.
     #[error("the primary sent an unexpected message; reconnect")]
     OutOfPlace,
     /// The snapshot's bytes are not those that were sent.

@@ -21,7 +21,7 @@ pub const MOST_REPLICAS: usize = 32;
 const AWAY_MAX: Duration = Duration::from_hours(1);
 /// Redis's default `repl-ping-replica-period`.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// After so long without writes replicas are asked how far they are. By themselves they tell once a second.
+/// After this long without writes, replicas are asked for their offsets. Otherwise they report once a second.
 const QUIET: Duration = Duration::from_millis(20);
 /// The longest request of a replica.
 const REQUEST_BYTES: usize = 1024;
@@ -49,7 +49,7 @@ pub struct Applicant {
     connection: u64,
     address: (String, u16),
     id: Vec<u8>,
-    /// How many bytes of the stream of that ID it has.
+    /// The replica's byte offset in the stream with that replication ID.
     offset: Option<u64>,
     knows_field_deadlines: Option<bool>,
 }
@@ -135,7 +135,7 @@ pub struct ReplicaReport {
 pub struct Feed {
     /// The random digits of the replication ID.
     random: String,
-    /// Each with the offset of its first byte.
+    /// The retained stream in chunks, each with the offset of its first byte.
     chunks: VecDeque<(u64, Bytes)>,
     end: u64,
     /// Where the last writes end, and the last with deadlines of hash fields.
@@ -143,7 +143,7 @@ pub struct Feed {
     field_deadlines_end: u64,
     /// For each store: its segments of cuts that have not reached all stores.
     segments: Vec<VecDeque<Segment>>,
-    /// For each of those cuts: the messages that were published before it.
+    /// For each incomplete cut: the messages that were published before it.
     cuts: VecDeque<BytesMut>,
     published: BytesMut,
     replicas: Vec<Replica>,
@@ -256,7 +256,7 @@ impl Feed {
         Some(format!("+CONTINUE {id}\r\n"))
     }
 
-    /// A replica gets a dump of the stream's end. Returns the reply to its `PSYNC`.
+    /// Starts a full sync of a replica at the current end of the stream. Returns the reply to its `PSYNC`.
     pub fn begin_dump(
         &mut self,
         applicant: &Applicant,
@@ -418,7 +418,8 @@ impl Feed {
                 self.end - of.sent <= lags.connected
             }
         });
-        // What is sent may be lost with the connection, but a replica that never acknowledges must not keep everything.
+        // Sent bytes are kept until they are acknowledged, since a disconnect may lose them. The amount is capped for a
+        // replica that never acknowledges.
         let needed = self
             .replicas
             .iter()

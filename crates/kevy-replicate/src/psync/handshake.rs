@@ -83,13 +83,13 @@ enum Step {
     Psync,
 }
 
-/// What a reply has settled.
+/// The outcome of the handshake.
 #[derive(Debug)]
 pub(super) enum Outcome {
     IsRedis,
     IsKevy(u16),
     Full(Offset),
-    /// With the primary's replication ID, if it names one.
+    /// The primary accepts a partial resync, with its replication ID if it names one.
     Continue(Option<String>),
 }
 
@@ -122,7 +122,7 @@ impl Greeting {
         Some(std::mem::take(request)).filter(|request| !request.is_empty())
     }
 
-    /// Takes replies until one settles something.
+    /// Consumes replies until one decides the outcome of the handshake.
     pub(super) fn advance(&mut self, input: &mut BytesMut) -> Result<Option<Outcome>, String> {
         while let Some(reply) = take_reply(input)?
             && let Some((step, _)) = self.0.pop_front()

@@ -131,7 +131,7 @@ impl Psync {
         self.group = group;
     }
 
-    /// Whether this connection is the one that it waits for.
+    /// Whether this is the connection that the state machine has asked for.
     pub fn awaits(&self, link: LinkId) -> bool {
         link == self.link && matches!(self.state, State::Connecting)
     }
@@ -142,7 +142,7 @@ impl Psync {
         (self.state, self.is_open, self.heard_at) = (State::Greeting(greeting), true, now);
     }
 
-    /// Bytes came.
+    /// Handles bytes received from the primary.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         if link != self.link || !self.is_open {
             return;
@@ -218,7 +218,7 @@ impl Psync {
         }
     }
 
-    /// Does what is due.
+    /// Handles the timers that have expired.
     pub fn handle_time(&mut self, now: Instant) {
         if matches!(self.state, State::Resting(until) if until <= now) {
             self.link.0 += 1;
@@ -358,7 +358,7 @@ impl Psync {
         self.error = Some(reason);
     }
 
-    /// The owner has given up the snapshot that it was handed, so it is at no place in any stream.
+    /// Forgets the stream position, because the owner has discarded the snapshot.
     pub fn forget_position(&mut self) {
         (self.position, self.former) = (None, None);
     }

@@ -11,7 +11,8 @@ const RUN_BYTES: usize = 8 * 1024;
 #[derive(Debug, Default)]
 pub struct Segment {
     bytes: BytesMut,
-    /// The keys and values of the plain `SET`s behind `bytes`, and how many those are. As one `MSET` they cost a replica far less.
+    /// The keys and values of the consecutive plain `SET`s that follow `bytes`, and their count. One `MSET` costs a
+    /// replica far less.
     run: BytesMut,
     run_keys: usize,
     /// What its last `SELECT` has chosen, unless another store's commands may come in between.
@@ -28,6 +29,7 @@ impl Segment {
             && command.at(0) == b"SET"
             && command.at(1).len() + command.at(2).len() < RUN_BYTES;
         let is_selected = self.database.replace(database) == Some(database);
+        // Pending `SET`s must be written before any other command or `SELECT`, to keep the order.
         if !joins_run || !is_selected || self.run.len() >= RUN_BYTES {
             self.end_run();
         }
@@ -92,7 +94,7 @@ impl Segment {
         self.has_field_deadlines
     }
 
-    /// The commands between the barrier of this number, or the end, and the one before.
+    /// The commands between the previous barrier and the one with this number, or the end of the segment.
     fn before(&self, barrier: usize) -> &[u8] {
         let start = barrier
             .checked_sub(1)

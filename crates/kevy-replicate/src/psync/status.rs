@@ -1,4 +1,4 @@
-//! What is shown of the link.
+//! The state of the link to a Redis, for `INFO` and `ROLE`.
 
 use super::{Psync, State};
 use kevy_proto::time::Instant;
@@ -79,7 +79,7 @@ impl Psync {
         status
     }
 
-    /// Whether the link is up, and the snapshot is behind it.
+    /// Whether the link is up and the snapshot has been loaded.
     #[doc(hidden)]
     pub fn is_streaming(&self) -> bool {
         matches!(self.state, State::Streaming(_))

@@ -12,7 +12,7 @@ pub const LONGEST_STEP_BYTES: u64 = 4 << 30;
 pub(super) struct Parsed {
     /// The requests to apply, without those that only control the link.
     pub(super) requests: Vec<RequestBuffer>,
-    /// By how much it advances the offset.
+    /// The number of bytes by which these requests advance the replication offset.
     pub(super) bytes: u64,
     pub(super) wants_ack: bool,
 }

@@ -20,7 +20,7 @@ fn encoded(lines: &[&str]) -> String {
     String::from_utf8(bytes).unwrap()
 }
 
-/// A machine with what it has sent, and what it has handed out in words.
+/// A state machine under test, with the bytes that it has sent and a text log of its work.
 struct Replica {
     psync: Psync,
     sent: String,
@@ -97,7 +97,7 @@ impl Replica {
 
 #[test]
 fn both_kinds_of_transfer_are_read_in_pieces_of_any_size() {
-    // The snapshot holds most of the mark.
+    // The snapshot contains near matches of the EOF mark.
     let file = format!("REDIS{}!{}", &OTHER_ID[..39], &OTHER_ID[..6]);
     let stream = encoded(&["SELECT 1", "PING", "MULTI", "SET a 1", "DEL b", "EXEC"]);
     for framed in [
@@ -138,7 +138,7 @@ fn the_password_is_sent_to_a_redis_only_and_never_shown() {
 }
 
 #[test]
-fn half_a_transaction_is_asked_for_again_of_a_primary_with_a_new_id() {
+fn a_partly_received_transaction_is_requested_again_after_a_reconnect() {
     let mut replica = Replica::streaming();
     let whole = encoded(&["SET a 1"]);
     let bytes = whole.clone() + &encoded(&["MULTI", "SET b 1"]);
@@ -162,7 +162,7 @@ fn half_a_transaction_is_asked_for_again_of_a_primary_with_a_new_id() {
 }
 
 #[test]
-fn a_snapshot_that_was_cut_leaves_no_position() {
+fn an_interrupted_snapshot_leaves_no_replication_position() {
     let mut replica = Replica::streaming();
     replica.psync.restart(false, at(0));
     replica.connect(&LOGIN, at(0));
@@ -209,7 +209,7 @@ fn only_what_is_applied_is_acknowledged() {
 }
 
 #[test]
-fn a_stop_hands_out_what_was_received() {
+fn commands_received_before_a_stop_are_still_delivered() {
     let mut replica = Replica::streaming();
     let stream = encoded(&["SET a 1", "DEL a", "MULTI", "SET b 1"]);
     replica

@@ -58,6 +58,7 @@ impl Transfer {
                 return Some(Work::SnapshotEnd);
             }
             End::Mark(mark) => {
+                // Bytes that could be the start of the EOF mark stay in the input until more arrive.
                 before_mark(&input[..input.len().min(CHUNK_BYTES + MARK_BYTES)], mark) as u64
             }
         };

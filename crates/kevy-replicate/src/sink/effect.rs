@@ -24,17 +24,17 @@ pub enum SinkEffect {
     },
     /// Log the entry and carry it out; then [`super::Sink::applied`].
     Apply(Incoming),
-    /// A part waits for those of other shards: tell [`crate::Together`].
+    /// A transaction part waits for its parts on other shards: tell [`crate::Together`].
     Part(PartNotice),
-    /// A part that waited is void: tell [`crate::Together`].
+    /// A waiting transaction part was rolled back: tell [`crate::Together`].
     PartVoid(TransactionKey),
-    /// Parts that waited are forgotten and will come again, or not: tell [`crate::Together`].
+    /// The waiting transaction parts were dropped, and may be received again: tell [`crate::Together`].
     PartsForgotten,
     /// The buffer of held entries is full: tell [`crate::Together`], which will release some.
     Full,
     /// A snapshot comes: prepare a new state beside the old one.
     SnapshotBegin {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
     },
     /// The next bytes of the snapshot.
@@ -61,9 +61,9 @@ pub enum SinkReport {
     Stalled,
     /// The primary violated the protocol.
     Protocol(StreamFault),
-    /// A message came where it has no place.
+    /// A message arrived that the protocol does not allow in this state.
     OutOfPlace,
-    /// The primary is one of an epoch that is over.
+    /// The primary's epoch is lower than the lowest that this replica accepts.
     Outdated {
         /// Its epoch.
         epoch: Epoch,

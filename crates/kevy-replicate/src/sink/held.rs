@@ -1,4 +1,5 @@
-//! Entries that have come and are not applied: they wait for a cut. In a stream without cuts only parts of transactions wait.
+//! Received entries that are not applied yet. They wait for a cut, a point that is consistent across shards. In a
+//! stream without cuts only transaction parts wait.
 
 use crate::share::requests_of;
 use bytes::Bytes;
@@ -35,7 +36,7 @@ impl Incoming {
 pub struct TransactionKey {
     /// The branch it was written in.
     pub history: HistoryId,
-    /// Its name there.
+    /// The transaction's id within that branch.
     pub id: TransactionId,
 }
 
@@ -55,7 +56,7 @@ pub struct PartNotice {
     pub generation: u64,
 }
 
-/// What an entry means for holding back.
+/// Classifies an entry by whether it has to wait for other shards.
 pub(super) enum Class {
     /// The entry concerns this shard alone.
     Plain,
@@ -112,7 +113,7 @@ pub(super) struct Held {
     /// The last entry that has come.
     pub(super) received: u64,
     pub(super) generation: u64,
-    /// Parts up to here were promised to a release of several shards: they stay, whatever becomes of the connection.
+    /// Transaction parts up to this offset are promised to a release on several shards, so they survive a disconnect.
     promised: Option<u64>,
     /// The owner was told that the buffer is full.
     pub(super) full_reported: bool,
@@ -121,7 +122,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Nothing waits, and `offset` is the last that has come.
+    /// Empties the buffer, with `offset` as the last entry received.
     pub(super) fn restart(&mut self, offset: u64) {
         *self = Self {
             received: offset,
@@ -140,7 +141,7 @@ impl Held {
         self.released.is_some()
     }
 
-    /// A cut lies behind all that has come. Returns whether entries wait for it.
+    /// Records a cut after all entries received so far. Returns whether entries wait for it.
     pub(super) fn push_cut(&mut self, key: TransactionKey) -> bool {
         let waits = self.released_to() < self.received;
         if waits
@@ -211,7 +212,7 @@ impl Held {
         while self.blocked.pop_front_if(|(at, _)| *at <= up_to).is_some() {}
     }
 
-    /// A waiting part of an earlier branch is void. Returns whose, if it was still waiting.
+    /// Marks a waiting transaction part of an earlier branch as rolled back. Returns its transaction, if it was still waiting.
     pub(super) fn void(&mut self, id: TransactionId, now: HistoryId) -> Option<TransactionKey> {
         let named = |(_, key): &(u64, TransactionKey)| key.id == id && key.history != now;
         let at = self.blocked.iter().rposition(named)?;

@@ -1,4 +1,4 @@
-//! What the primary says, and what follows from it.
+//! Handles the messages that a replica receives from its primary.
 
 use super::TransactionKey;
 use super::held::Class;
@@ -227,6 +227,7 @@ impl Sink {
             self.duplicates += 1;
             return;
         }
+        // A gap only drops the link: the applied state is still valid, so the stream can resume from it.
         if got > expected {
             return self.lose(SinkReport::OffsetGap { expected, got }, now);
         }
@@ -234,6 +235,7 @@ impl Sink {
         let branch = history.and_then(|history| history.branch_of_entry(got));
         let (branch_id, branch_epoch) = (branch.map(|b| b.id), branch.map(|b| b.epoch));
         let told = frame.epoch;
+        // An epoch that contradicts the history puts the state in doubt, so it forces a full sync.
         if told.is_some() && branch_epoch.is_some() && told != branch_epoch {
             return self.distrust(SinkReport::EpochMismatch, now);
         }

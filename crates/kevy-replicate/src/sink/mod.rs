@@ -37,7 +37,7 @@ use pushes::Pushes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A replica says at least this often what it has applied.
+/// A replica acknowledges its offset at least this often.
 pub const ACK_INTERVAL: Duration = Duration::from_secs(1);
 /// Room for an acknowledgement, so that it is allocated once.
 const ACK_BYTES: usize = 128;
@@ -93,7 +93,7 @@ pub struct Sink {
     progress_at: Instant,
     /// What the primary had according to its last heartbeat.
     primary_last: u64,
-    /// The port of its clients.
+    /// The primary's client port.
     primary_port: Option<u16>,
     primary_shards: Option<u16>,
     fresh_at: Option<Instant>,
@@ -179,7 +179,7 @@ impl Sink {
         Some(out.freeze())
     }
 
-    /// While acknowledgements are withheld the primary hears that this replica lives, and of no entry that it has.
+    /// Sets whether acknowledgements are withheld. The primary then still hears that this replica is alive, but not its offset.
     pub fn withhold_acks(&mut self, withholds: bool) {
         self.withholds_acks = withholds;
         self.ack_due |= !withholds && matches!(self.state, State::Streaming);
@@ -225,7 +225,7 @@ impl Sink {
         }
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     pub fn handle_timeout(&mut self, now: Instant) {
         match &self.state {
             State::Stopped => {}
@@ -234,6 +234,7 @@ impl Sink {
                 if is_due && self.held.is_draining {
                     self.forget_held();
                 }
+                // The handshake names the applied offset, so reconnecting waits until that is final.
                 if is_due && self.is_settled() {
                     self.connect(now);
                 }
@@ -447,7 +448,7 @@ impl Sink {
         self.distrust(SinkReport::SnapshotDamaged, now);
     }
 
-    /// Whether this connection is the one that it waits for.
+    /// Whether this is the connection that the sink has asked for.
     pub fn awaits(&self, link: LinkId) -> bool {
         link == self.link && matches!(self.state, State::Connecting { .. })
     }

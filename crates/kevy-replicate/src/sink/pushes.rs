@@ -1,4 +1,4 @@
-//! What comes beside the stream. Publications wait here until readers see the writes that preceded them, on all shards.
+//! Out-of-band messages from the primary. Publications wait here until the writes that preceded them are visible on all shards.
 
 use super::{Sink, State};
 use crate::PUBLICATION_BYTES;
@@ -18,7 +18,7 @@ const SUSPECT_AFTER: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(super) struct Pushes {
     pub(super) wanted: Capabilities,
-    /// Each with the branch that its offsets count.
+    /// The waiting publications, each with the history branch that its offsets refer to.
     publications: VecDeque<(HistoryId, Publications)>,
     bytes: usize,
     dropped: usize,
@@ -56,7 +56,7 @@ impl Pushes {
 }
 
 impl Sink {
-    /// Asks for more than the stream, from the next handshake on.
+    /// Sets the optional capabilities to request, from the next handshake on.
     pub fn set_capabilities(&mut self, capabilities: Capabilities) {
         self.pushes.wanted = capabilities;
     }

@@ -1,4 +1,4 @@
-//! What is shown of a sink.
+//! The state of a sink, for `INFO` and `ROLE`.
 
 use super::{Sink, State};
 use kevy_proto::time::Instant;

@@ -20,7 +20,7 @@ impl Source {
     pub(super) fn open(&mut self, link: LinkId, open: Link) {
         let listener = open.listener;
         self.links.insert(link, open);
-        // The limit is for each listener, because a reader of views connects to all of them.
+        // The limit applies per listener, because a client that reads each shard's keys separately connects to all of them.
         let of_listener = self.links.values().filter(|of| of.listener == listener);
         if of_listener.count() > self.max_links() {
             self.close(link, CloseReason::TooMany);
@@ -236,7 +236,7 @@ impl Source {
         }
     }
 
-    /// Forgets the replica that has been gone for longest, if the view of `new` has too many.
+    /// Forgets the longest-disconnected replica if too many are known for the same stream as `new`.
     fn make_room(&mut self, new: &SlotKey) -> bool {
         let of_view = || self.slots.iter().filter(|(key, _)| key.view == new.view);
         if of_view().count() < self.config.max_replicas {
@@ -307,6 +307,7 @@ impl Source {
         }
         (open.heard_at, open.is_suspect) = (now, false);
         let slot = open.replica.as_ref().and_then(|id| self.slots.get_mut(id));
+        // A late acknowledgement on a connection that was replaced does not count.
         let Some(slot) = slot.filter(|slot| slot.link == Some(link)) else {
             return;
         };

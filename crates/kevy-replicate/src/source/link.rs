@@ -35,7 +35,7 @@ pub(super) enum LinkState {
     },
     /// The owner hands over a snapshot.
     Loading {
-        /// The last entry that is part of it.
+        /// The offset of the last entry that the snapshot includes.
         offset: u64,
         /// The digest of the bytes handed over so far.
         digest: Box<SnapshotDigest>,
@@ -114,8 +114,7 @@ pub(super) struct Link {
     pub(super) snapshot_attempts: u32,
     /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
     pub(super) synced_bytes: Option<usize>,
-    /// The replica has said nothing since it fell out of the backlog. It may be hung although its
-    /// socket takes bytes, so it gets no reserve.
+    /// The replica has been silent since it fell out of the backlog. It may be hung, so the backlog does not grow for it.
     pub(super) is_suspect: bool,
     /// How many heartbeats have been due since it last took bytes.
     pub(super) stalled_beats: u32,

@@ -226,7 +226,7 @@ pub struct Source {
     sync_reserve_bytes: Option<usize>,
     /// The cuts of the newest branch: at most one for each entry of the backlog.
     cuts: VecDeque<CutRange>,
-    /// The shard of the view that got the last snapshot; none for the whole stream.
+    /// The shard whose keys the last snapshot held, or `None` if it held all keys.
     last_snapshot_view: Option<ShardId>,
 }
 
@@ -234,7 +234,7 @@ pub struct Source {
 enum Role {
     /// Handshakes are answered.
     Leads,
-    /// Handshakes are refused: this is a replica, of whom if known.
+    /// This node is a replica and refuses handshakes. It names its upstream if that is known.
     Follows { upstream: Option<String> },
     /// The state is frozen. Only the winner of this epoch's election is served, so that it can
     /// catch up.
@@ -359,7 +359,7 @@ impl Source {
         self.backlog.last_offset()
     }
 
-    /// The branches that led here.
+    /// The branches of the replication history up to the current state.
     pub fn history(&self) -> &History {
         &self.history
     }

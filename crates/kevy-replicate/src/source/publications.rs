@@ -14,7 +14,7 @@ const PUSH_BYTES: usize = 64 * 1024;
 /// The pushes that wait for one connection. All connections share their bytes.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
-    /// Each with the entry of this stream that it follows.
+    /// The queued pushes, each with the offset of the entry that it follows.
     pushes: VecDeque<(u64, Bytes)>,
     bytes: usize,
 }
@@ -80,6 +80,7 @@ impl Source {
                 bytes += published.len_bytes();
                 bytes <= PUSH_BYTES
             });
+            // Take at least one message, so that an oversized one cannot stall the loop.
             let (some, rest) = messages.split_at(fitting.count().max(1));
             let mut push = BytesMut::new();
             let is_sendable = push_publications(&mut push, after, some);

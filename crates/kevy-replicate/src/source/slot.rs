@@ -8,7 +8,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// Names a slot. A reader of views has one for each view, and they sort next to each other.
+/// Identifies a replica's record. A client that reads shards separately has one for each shard, and they sort next to each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SlotKey {
     pub(super) name: String,
@@ -83,7 +83,8 @@ pub struct ReplicaStatus {
 }
 
 impl Slot {
-    /// The offset in a handshake acknowledges nothing: a hidden replica has entries that it may not vouch for.
+    /// Records a replica's new connection. Its handshake offset is no acknowledgement, since a replica in a full sync
+    /// may not vouch for its entries.
     pub(super) fn attach(&mut self, link: LinkId, continues: bool, port: Option<u16>) {
         let full_syncs = self.full_syncs + u64::from(!continues);
         let partial_syncs = self.partial_syncs + u64::from(continues);
@@ -153,7 +154,7 @@ impl Source {
         self.slots.values().any(|slot| slot.needs_values)
     }
 
-    /// For each name, its slots.
+    /// Returns the slots grouped by name.
     fn slots_by_name(&self) -> impl Iterator<Item = impl Iterator<Item = (&SlotKey, &Slot)>> {
         let mut rest = self.slots.iter();
         std::iter::from_fn(move || {
@@ -174,7 +175,7 @@ impl Source {
             .filter_map(|slots| self.progress(slots))
     }
 
-    /// The progress of one name. A reader of views has only what it has acknowledged on all of them.
+    /// The progress of one replica. A client that reads shards separately counts with its lowest acknowledged offset.
     fn progress<'a>(
         &self,
         slots: impl Iterator<Item = (&'a SlotKey, &'a Slot)>,

@@ -20,7 +20,8 @@ impl SnapshotTransfer {
     pub fn begin(source: &mut Source) -> Option<Self> {
         let offset = source.last_offset();
         let mut links: Vec<LinkId> = source.wants_snapshot().collect();
-        // The views and the whole stream take turns in a circle, so that none starves.
+        // A snapshot holds either one shard's keys (a view) or all keys. The waiting kinds are served round-robin, so
+        // that none starves.
         let shard_of = |view: Option<Share>| view.map(|view| view.shard);
         let turn = |view: &Option<Share>| {
             (
@@ -43,7 +44,7 @@ impl SnapshotTransfer {
         })
     }
 
-    /// The shard whose keys it is to hold; none for all keys.
+    /// The shard whose keys the snapshot holds, or `None` for all keys.
     #[doc(hidden)]
     pub fn view(&self) -> Option<Share> {
         self.view
@@ -89,7 +90,7 @@ impl SnapshotTransfer {
         }
     }
 
-    /// Gives it up; the replicas wait for the next one.
+    /// Abandons the snapshot. Its replicas wait for the next one.
     pub fn restart(&self, source: &mut Source) {
         for link in &self.links {
             source.snapshot_restart(*link);

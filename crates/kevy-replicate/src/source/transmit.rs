@@ -1,4 +1,4 @@
-//! What goes out: read from the backlog when a connection can take it, and not before.
+//! Produces the output for replicas. Entries are read from the backlog only when a connection has room.
 
 use super::Source;
 use super::link::{LinkId, LinkState};
@@ -11,7 +11,7 @@ use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, p
 const BATCH_BYTES: usize = 64 * 1024;
 /// An entry larger than this is sent as it stands in the backlog, without a copy.
 const COPY_BYTES: usize = 16 * 1024;
-/// The most bytes of entries that are looked through for one batch. A view may keep almost none of them.
+/// The most bytes of entries that one batch scans. The filter for one shard's keys may drop almost all of them.
 const SCAN_BYTES: usize = 1 << 20;
 
 impl Source {
@@ -84,6 +84,7 @@ impl Source {
             link.queue(out.freeze());
         } else if matches!(link.state, LinkState::Live) {
             let room = room.min(BATCH_BYTES);
+            // Publications whose preceding entries have been sent go before further entries.
             match link.publications.take_due(link.next, room) {
                 Some(pushes) => link.queue(pushes),
                 None => self.refill_entries(id, room),
@@ -107,7 +108,8 @@ impl Source {
                 break;
             };
             if !link.capabilities.derive && needs_other_keys(&entry.payload) {
-                // The entry was written before this replica was known. The snapshot replaces what is in the batch.
+                // The replica cannot apply this entry, which was written before it connected. It gets a snapshot, which
+                // also replaces this batch.
                 let event = fall_out(link, &mut self.slots, self.backlog.last_offset() + 1);
                 self.events.push_back(event);
                 return self.refill(id, room);

@@ -79,7 +79,7 @@ impl Link {
         }
         if shards != 1 && listener.shards > 1 {
             self.view = Some(listener);
-            // The inputs of a derived effect may lie in another view.
+            // A derived effect may read keys of another shard, which this connection does not get.
             self.capabilities.derive = false;
         }
         Ok(())

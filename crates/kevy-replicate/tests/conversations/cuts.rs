@@ -92,7 +92,7 @@ impl Pair {
 }
 
 #[test]
-fn a_replica_goes_only_to_cuts_that_all_streams_have_brought() {
+fn a_replica_applies_entries_only_up_to_a_cut_received_on_all_streams() {
     let mut pair = Pair::new(true, true);
     pair.write([1, 0]);
     assert_eq!(pair.deliver(0), [0, 0]);
@@ -115,7 +115,7 @@ fn entries_are_applied_as_they_come_unless_both_sides_have_cuts() {
 }
 
 #[test]
-fn a_full_shard_waits_for_the_others_unless_one_is_syncing() {
+fn a_shard_with_a_full_buffer_waits_for_the_others_unless_one_is_syncing() {
     let mut pair = Pair::new(true, true);
     pair.write([50, 1]);
     assert_eq!(pair.deliver(0), [0, 0]);

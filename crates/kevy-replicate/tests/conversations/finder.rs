@@ -115,13 +115,13 @@ fn a_member_with_the_lease_in_a_newer_epoch_is_followed_at_once() {
 }
 
 #[test]
-fn a_primary_without_its_lease_is_left_although_its_stream_is_up() {
+fn a_replica_leaves_a_primary_without_a_lease_although_the_stream_is_up() {
     let mut replica = Replica::following("a", &view(5, false, "a"));
     assert_eq!(replica.hear("b", &view(6, true, "b")).unwrap(), "b");
 }
 
 #[test]
-fn of_primaries_that_others_name_the_one_of_the_highest_epoch_is_followed() {
+fn the_reported_primary_with_the_highest_epoch_is_followed() {
     let mut replica = Replica::orphaned("a");
     assert_eq!(replica.hear("b", &view(7, false, "d")), None);
     assert_eq!(replica.hear("c", &view(6, false, "b")), None);
@@ -148,14 +148,14 @@ fn a_cluster_that_was_set_up_anew_is_followed_in_its_lower_epoch() {
 }
 
 #[test]
-fn loopback_addresses_of_a_remote_cluster_mean_its_machine() {
+fn loopback_addresses_from_a_remote_cluster_are_replaced_by_its_host() {
     let mut members = view(5, false, "a");
     members.addresses = vec![address("127.0.0.1"), address("::1"), address("localhost")];
     assert_eq!(Replica::following("far", &members).asked(), ["far"]);
 }
 
 #[test]
-fn a_member_tells_the_members_to_those_who_ask_and_to_nobody_else() {
+fn the_member_list_is_sent_only_to_replicas_that_ask_for_it() {
     let (mut source, members) = (source(1 << 20, 0), view(1, true, "a"));
     let push = |members: &Members| String::from_utf8(encoded(members).to_vec()).unwrap();
     source.set_members(members.clone());
@@ -188,7 +188,7 @@ fn a_member_tells_the_members_to_those_who_ask_and_to_nobody_else() {
 }
 
 #[test]
-fn an_outside_replica_counts_only_beyond_the_members_that_a_failover_needs() {
+fn an_outside_replica_counts_only_once_enough_members_have_acknowledged() {
     let mut source = source(1 << 20, 3);
     source.set_members_needed(1);
     let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
@@ -225,7 +225,7 @@ fn restarted() -> Replica {
 }
 
 #[test]
-fn stored_members_are_asked_once_the_upstream_has_had_its_time() {
+fn stored_members_are_probed_once_the_upstream_times_out() {
     let mut replica = restarted();
     replica.sink.handle_closed(LinkId(1), NOW);
     assert_eq!((replica.advance(NOW), replica.asked().len()), (None, 0));

@@ -58,7 +58,7 @@ fn a_replica_before_the_start_of_the_log_gets_a_snapshot() {
 }
 
 #[test]
-fn a_replica_falls_out_when_the_log_loses_its_next_entry() {
+fn a_replica_needs_a_full_sync_when_the_log_loses_its_next_entry() {
     let mut source = logged_source();
     greet(&mut source, 1, &at(A, 1, 2));
     events(&mut source);
@@ -71,7 +71,7 @@ fn a_replica_falls_out_when_the_log_loses_its_next_entry() {
 }
 
 #[test]
-fn the_log_keeps_the_entries_behind_a_snapshot_in_place_of_the_memory() {
+fn entries_written_during_a_full_sync_are_kept_in_the_log_and_not_in_memory() {
     let mut source = logged_source();
     source.set_sync_reserve(50_000);
     greet(&mut source, 1, &Handshake::new("r1", 0));
@@ -86,7 +86,7 @@ fn the_log_keeps_the_entries_behind_a_snapshot_in_place_of_the_memory() {
 }
 
 #[test]
-fn a_replaced_state_has_no_logged_entries() {
+fn logged_entries_are_not_served_after_the_state_is_replaced() {
     let mut source = logged_source();
     source.adopt(source.history().clone(), 10, true);
     assert_eq!(source.first_offset(), 11);

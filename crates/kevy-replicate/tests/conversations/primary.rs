@@ -1,4 +1,4 @@
-//! What a primary says and counts.
+//! Tests of what a primary sends, and how it counts acknowledgements.
 
 use crate::world::{config, effects};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ fn a_replica_that_does_not_read_blocks_no_other() {
     );
     for number in 0..1000 {
         source.append(effects(number, 100));
-        // Only the second is read from.
+        // Only the second connection's output is read.
         assert!(said(&mut source, 2).contains(&format!(":{}\r\n", number + 11)));
         ack(&mut source, 2, number + 11, NOW);
     }
@@ -75,7 +75,7 @@ fn a_write_during_a_promotion_reaches_a_fresh_replica() {
 
 #[test]
 fn an_empty_replica_gets_a_snapshot_of_keys_that_predate_the_history() {
-    // A key space from files of no history: offset 0 is not its beginning.
+    // The keys were loaded from files without a history, so offset 0 does not mean an empty keyspace.
     let mut source = Source::new(config(1 << 20), History::unknown(), 1);
     source.lead(A, Epoch(0));
     let answer = greet(&mut source, 1, &Handshake::new("r1", 0));
@@ -298,7 +298,7 @@ fn a_replica_refuses_handshakes_and_names_its_primary() {
 }
 
 #[test]
-fn a_slow_replica_costs_nothing_falls_out_and_is_reported() {
+fn a_replica_that_falls_out_of_the_backlog_is_reported_and_gets_a_full_sync() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(A, 1, 10));
     (0..1000).for_each(|number| {
@@ -387,7 +387,7 @@ fn entries_that_a_crash_may_forget_are_not_sent_before_they_are_durable() {
 }
 
 #[test]
-fn a_large_entry_is_sent_in_pieces_as_it_stands() {
+fn a_large_entry_is_sent_unchanged_in_pieces() {
     let mut source = source(1 << 20, 0);
     greet(&mut source, 1, &Handshake::new("r1", 0));
     let payload = effects(1, 200_000);
@@ -421,7 +421,7 @@ fn the_backlog_grows_for_a_full_sync_up_to_its_reserve_and_shrinks_again() {
 }
 
 #[test]
-fn the_reserve_ends_with_the_first_acknowledgement_after_catching_up() {
+fn the_backlog_reserve_is_released_once_the_replica_has_caught_up() {
     let mut source = source(5000, 10);
     source.set_sync_reserve(50_000);
     greet(&mut source, 1, &at(B, 1, 10));
@@ -439,7 +439,7 @@ fn the_reserve_ends_with_the_first_acknowledgement_after_catching_up() {
 }
 
 #[test]
-fn a_replica_that_fell_behind_gets_a_reserve_only_if_it_is_heard_again() {
+fn the_backlog_grows_for_a_lagging_replica_only_if_it_still_acknowledges() {
     for is_heard in [false, true] {
         let mut source = source(5000, 10);
         source.set_sync_reserve(50_000);
@@ -456,7 +456,7 @@ fn a_replica_that_fell_behind_gets_a_reserve_only_if_it_is_heard_again() {
 }
 
 #[test]
-fn a_stalled_replica_leaves_its_snapshot_only_for_another_replica() {
+fn a_stalled_snapshot_transfer_is_restarted_only_when_another_replica_waits() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(B, 1, 10));
     source.snapshot_begin(LinkId(1), 10).expect("wanted");

@@ -54,7 +54,7 @@ fn delivered(sink: &mut Sink, branch: HistoryId, shown: [u64; 2]) -> Vec<Vec<u8>
 }
 
 #[test]
-fn a_replica_that_has_not_asked_is_sent_no_push() {
+fn publications_are_sent_only_to_replicas_that_ask_for_them() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, false);
     assert!(!source.relays_publications());
@@ -63,7 +63,7 @@ fn a_replica_that_has_not_asked_is_sent_no_push() {
 }
 
 #[test]
-fn a_push_follows_the_entries_before_it_and_takes_no_offset() {
+fn a_publication_follows_earlier_entries_and_takes_no_offset() {
     let mut source = source(1 << 20, 0);
     attach(&mut source, true);
     source.set_sendable(0);
@@ -88,7 +88,7 @@ fn unsent_publications_are_bounded_and_one_large_message_passes() {
 }
 
 #[test]
-fn a_replica_delivers_in_order_once_all_shards_show_the_writes_before() {
+fn a_replica_delivers_publications_in_order_after_applying_earlier_writes() {
     let mut sink = listening();
     receive(&mut sink, &[5, 3], b"first");
     receive(&mut sink, &[5, 0], b"second");

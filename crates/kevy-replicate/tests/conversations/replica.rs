@@ -1,4 +1,4 @@
-//! What a replica believes and does.
+//! Tests of how a replica reacts to its primary's messages.
 
 use crate::world::{effects, part};
 use bytes::BytesMut;
@@ -225,7 +225,7 @@ fn an_inconsistent_handshake_reply_is_rejected() {
 }
 
 #[test]
-fn parts_wait_for_their_release_and_hold_back_what_follows() {
+fn a_transaction_part_blocks_later_entries_until_it_is_released() {
     let mut sink = streaming(5);
     let entries = [
         effects(6, 0),
@@ -268,7 +268,7 @@ fn parts_wait_for_their_release_and_hold_back_what_follows() {
     assert!(!sink.promise(second.generation, second.offset));
 }
 
-/// One shard had lost its part when the others were about to apply theirs. They did, and when the primary died the half stayed.
+/// If one shard dropped its part while the others applied theirs, a primary crash would leave half a transaction.
 #[test]
 fn promised_parts_survive_a_disconnect_until_released_or_cancelled() {
     let promised = || {
@@ -303,7 +303,7 @@ fn promised_parts_survive_a_disconnect_until_released_or_cancelled() {
 }
 
 #[test]
-fn void_parts_are_skipped_and_applied_ones_ask_for_a_snapshot() {
+fn parts_of_a_dropped_transaction_are_skipped_or_force_a_full_sync_if_applied() {
     let dropped = |sequence| {
         let mut out = BytesMut::new();
         let id = kevy_proto::ids::TransactionId {

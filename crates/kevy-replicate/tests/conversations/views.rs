@@ -36,7 +36,7 @@ fn connect(source: &mut Source, link: u64, listener: Share, pairs: &str) -> Stri
 }
 
 #[test]
-fn a_view_gets_its_keys_and_keyless_effects_at_the_offsets_of_the_node() {
+fn a_shard_view_gets_only_its_keys_and_keyless_effects_with_unchanged_offsets() {
     let mut source = node();
     append(&mut source, &["SET a first", "SET b second", "FLUSHALL"]);
     append(&mut source, &["SET b third"]);
@@ -138,7 +138,7 @@ fn a_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_views() {
 }
 
 #[test]
-fn views_and_the_whole_stream_take_turns_at_snapshots() {
+fn waiting_shard_views_and_the_whole_stream_get_snapshots_round_robin() {
     let mut source = node();
     connect(
         &mut source,

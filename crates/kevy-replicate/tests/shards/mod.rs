@@ -51,7 +51,7 @@ struct Node {
     /// What is persisted is of one moment, and whole.
     is_whole: bool,
     has_crashed: bool,
-    /// Restarts with nothing on one shard, of which the others cannot tell what they have.
+    /// Counts the restarts in which one shard had lost its files.
     half_wiped: usize,
 }
 
@@ -154,7 +154,7 @@ impl Node {
         }
     }
 
-    /// All earlier transactions have been logged everywhere.
+    /// The number below which all transactions are logged on all of their shards.
     fn settled_below(&self) -> u64 {
         let in_flight = self.unlogged.iter().map(|part| part.sequence).min();
         in_flight.unwrap_or(self.sequence)
@@ -196,7 +196,7 @@ impl Node {
         self.drain(shard);
     }
 
-    /// Ends a snapshot that was begun, once all that it names is logged: only then the other shards' ends say something.
+    /// Ends a pending snapshot once all of its transactions are logged. Only then are the other shards' offsets meaningful.
     fn end_snapshot(&mut self, shard: u16) {
         let ends = self.shards.iter().map(|lane| lane.log.len() as u64);
         let ends: Vec<_> = ends.collect();
@@ -282,7 +282,8 @@ impl Node {
         self.together.handle_contained(id, &contained, Some(BRANCH));
     }
 
-    /// The shards say whether they have what may go; the next time they carry it out, all at once, or nobody does.
+    /// Advances a two-phase release: the shards first confirm that they hold the parts, and on the next call all apply
+    /// them or none does.
     fn release(&mut self) {
         match self.releasing.take() {
             Some((release, keepers)) => self.conclude(&release, &keepers),
@@ -360,7 +361,7 @@ impl Node {
         }
     }
 
-    /// What is persisted is what may be shown, if it may.
+    /// Persists the replica's state if it is consistent.
     fn persist_whole(&mut self) {
         let is_shown = self
             .shards
@@ -374,7 +375,8 @@ impl Node {
         }
     }
 
-    /// As nodes do it: what is persisted is whole, or of no known position, and which parts are in it nobody says.
+    /// Crashes the replica and wipes one shard. As on a real node, the persisted state is consistent or has no
+    /// position, and lists no transaction parts.
     fn crash_and_wipe(&mut self, wiped: u16) {
         if !self.is_whole {
             return self.crash();
@@ -408,7 +410,7 @@ impl Node {
             .shards
             .iter()
             .all(|lane| lane.sink.position().is_some());
-        // Only what does not fit into the memory, snapshots of single shards and crashes bring halves, which are not shown.
+        // Only a full buffer, a snapshot of one shard or a crash can leave half a transaction, and reads are refused then.
         let is_simple = self.forced == 0 && self.snapshots == 0 && !self.has_crashed;
         let is_shown = is_known && self.together.is_whole() && self.releasing.is_none();
         if !is_simple && !is_shown {
@@ -476,7 +478,7 @@ proptest! {
     }
 }
 
-/// The steps do lead to what is hard: parts that go alone, releases that come too late, snapshots of single shards.
+/// The random steps must produce forced releases, late releases and snapshots of single shards.
 #[test]
 fn random_steps_cover_forced_releases_late_releases_and_snapshots() {
     use proptest::strategy::ValueTree;

@@ -1,4 +1,4 @@
-//! What may happen, and what a state says of transactions.
+//! The random steps of the test, and functions that find the transactions in a state.
 
 use super::{BRANCH, SHARDS};
 use bytes::Bytes;

@@ -305,7 +305,7 @@ impl World {
         }
     }
 
-    /// Time passes and everything flows.
+    /// Advances the time while bytes are exchanged in both directions.
     pub(crate) fn live(&mut self, seconds: u64) {
         for _ in 0..seconds * 4 {
             self.pass(Duration::from_millis(250));
@@ -480,7 +480,7 @@ impl Replica {
         }
     }
 
-    /// Does what it has put off.
+    /// Applies the effects that a lazy replica has deferred.
     fn catch_up(&mut self, now: Instant) {
         for entry in self.to_apply.drain(..) {
             self.state.push(entry.payload);

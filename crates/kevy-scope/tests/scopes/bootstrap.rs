@@ -53,7 +53,7 @@ fn opens_with(world: &mut World, count: usize) {
 }
 
 #[test]
-fn keys_in_any_member_reach_their_writers_before_those_open() {
+fn existing_keys_of_any_member_reach_the_scope_writer_before_it_serves() {
     for (seed, counts) in (0..).zip([[0, 0, 300], [300, 0, 0], [300; 3], [100, 300, 200]]) {
         let mut world = with_keys(counts, seed);
         opens_with(&mut world, 300);
@@ -62,7 +62,7 @@ fn keys_in_any_member_reach_their_writers_before_those_open() {
 }
 
 #[test]
-fn the_newest_copy_of_an_electing_group_becomes_every_scope() {
+fn every_scope_starts_from_the_newest_copy_when_a_group_gains_scopes() {
     // `b` is a deposed primary, with writes that the group has dropped.
     for best in [A, C] {
         let mut counts = [200, 400, 200];

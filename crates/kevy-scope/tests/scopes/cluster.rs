@@ -44,7 +44,7 @@ impl World {
         view.posture(self.scope())
     }
 
-    /// Writes a key, as a client that comes again until it is told something else. Gives whether it was accepted.
+    /// Writes a key, retrying as a client would until the answer is final. Returns whether it was accepted.
     pub(crate) fn put(&mut self, member: usize) -> bool {
         let (scope, now) = (self.scope(), self.clock(member));
         self.process(member).member.handle_first_write(scope, now);
@@ -77,7 +77,7 @@ pub(crate) fn quiesced(member: usize) -> Answer {
 }
 
 #[test]
-fn without_faults_writers_write_and_others_name_them() {
+fn without_faults_writers_accept_writes_and_other_members_redirect_to_them() {
     let mut world = settled(Handback::Manual);
     assert_eq!(world.answer(A), Answer::Here);
     assert_eq!(world.answer(B), misdirected(A));
@@ -102,7 +102,7 @@ fn a_restarted_writer_needs_a_majority_first() {
 }
 
 #[test]
-fn members_without_a_memory_learn_it_from_all_the_others() {
+fn members_without_state_files_stay_fenced_until_all_members_are_up() {
     let mut world = settled(Handback::Manual);
     for member in [A, B, C] {
         world.crash(member);
@@ -120,12 +120,12 @@ fn members_without_a_memory_learn_it_from_all_the_others() {
 }
 
 #[test]
-fn a_writer_that_has_learned_what_it_is_writes_when_that_is_durable() {
+fn a_writer_accepts_writes_only_once_its_recovered_state_is_durable() {
     let mut world = settled(Handback::Manual);
     for member in [A, B, C] {
         world.crash(member);
     }
-    // Else a crash right after its first write would make it forget that it has it.
+    // The disk is slow. A writer that did not wait for it could crash after its first write and forget that it holds the scope.
     world.disk[A] = 2_000;
     for member in [A, B, C] {
         world.start_blank(member);
@@ -141,7 +141,7 @@ fn a_writer_that_has_learned_what_it_is_writes_when_that_is_durable() {
 }
 
 #[test]
-fn a_majority_is_one_of_the_table() {
+fn a_writer_is_fenced_without_a_majority_of_all_configured_members() {
     let mut world = world(5, Handback::Manual, Mutation::None);
     for member in [C, 3, 4] {
         world.crash(member);

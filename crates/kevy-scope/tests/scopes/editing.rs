@@ -64,7 +64,7 @@ impl World {
 }
 
 #[test]
-fn every_edit_at_once_keeps_every_write() {
+fn simultaneous_edits_of_the_scope_table_lose_no_write() {
     for (from, to) in TABLES
         .into_iter()
         .flat_map(|from| TABLES.map(|to| (from, to)))

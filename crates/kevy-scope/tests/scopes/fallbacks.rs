@@ -5,7 +5,7 @@ use super::world::id;
 use kevy_scope::{Answer, Handback, Mutation, Posture};
 
 #[test]
-fn a_fallback_takes_over_and_others_name_it() {
+fn a_fallback_takes_over_and_other_members_redirect_to_it() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(3_000);
@@ -46,14 +46,14 @@ fn a_fallback_that_alone_hears_nothing_does_not_take_over() {
 }
 
 #[test]
-fn a_fallback_that_wrote_nothing_moves_nothing() {
+fn a_fallback_that_wrote_nothing_cannot_move_the_scope() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     let scope = world.scope();
     world.isolate(A);
     world.pass(8_000);
     assert_eq!(world.posture(B), Posture::FirstWrite);
-    // It would give what it has for all there is.
+    // The fallback must refuse the move, or it would pass its own copy off as the whole scope.
     world.move_scope(scope, C);
     world.pass(2_000);
     assert_eq!(world.posture(B), Posture::FirstWrite);
@@ -65,7 +65,7 @@ fn a_fallback_that_wrote_nothing_moves_nothing() {
 }
 
 #[test]
-fn a_fallback_moves_nothing_before_its_first_write_is_accepted() {
+fn a_fallback_can_move_the_scope_only_after_its_first_write() {
     let mut world = settled(Handback::Manual);
     let scope = world.scope();
     world.crash(A);
@@ -99,7 +99,7 @@ fn a_fallback_that_wrote_nothing_steps_aside_for_the_writer() {
 }
 
 #[test]
-fn a_writer_is_not_back_before_it_has_what_its_fallback_accepted() {
+fn a_returning_writer_resumes_only_once_it_has_the_writes_of_its_fallback() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.crash(A);
@@ -141,7 +141,7 @@ fn a_returned_writer_stands_by_for_its_fallback() {
 }
 
 #[test]
-fn a_first_write_is_remembered_before_it_is_accepted() {
+fn a_fallback_persists_its_takeover_before_it_accepts_the_first_write() {
     let mut world = settled(Handback::Manual);
     world.crash(A);
     world.pass(8_000);
@@ -182,7 +182,7 @@ fn with_auto_a_scope_that_was_moved_to_the_fallback_stays_there() {
     world.pass(30_000);
     assert_eq!(world.answer(B), Answer::Here);
     assert_eq!((world.copy_of(A), world.copy_of(B)), (2, 2));
-    // Also when the writer was away.
+    // The same holds if the writer was down.
     world.crash(A);
     world.pass(8_000);
     world.start(A);
@@ -272,12 +272,12 @@ fn with_two_members_nobody_takes_over() {
 }
 
 #[test]
-fn whom_a_member_upholds_survives_its_crash() {
+fn a_lease_grant_survives_a_crash_of_the_granting_member() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::ForgetGrant, true)] {
         let mut world = world(3, Handback::Manual, mutation);
         world.isolate(A);
         world.pass_until(|world| world.posture(B) == Posture::FirstWrite);
-        // `c` upholds `b`. It restarts, and hears only `a`, which never heard of that.
+        // `c` has granted `b` the lease. It restarts and hears only `a`, which knows nothing of that.
         world.crash(C);
         world.isolate(B);
         world.start(C);

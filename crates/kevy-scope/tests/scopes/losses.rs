@@ -39,7 +39,7 @@ fn a_clean_restart_right_after_a_crash_does_not_hide_the_crash() {
 }
 
 #[test]
-fn the_merge_of_a_removed_prefix_counts_only_a_crash_of_its_writer() {
+fn merging_a_removed_prefix_starts_a_new_generation_only_if_its_writer_crashed() {
     for has_crashed in [true, false] {
         let mut world = written("p:=a|b, p:1=c|b");
         let key = has_crashed.then(|| lose_power(&mut world, C));

@@ -37,7 +37,7 @@ fn a_scope_moves_with_all_its_keys() {
 }
 
 #[test]
-fn other_members_follow_their_table_while_it_leads_anywhere() {
+fn uninvolved_members_redirect_to_the_configured_writer_while_it_is_up() {
     let mut world = world(5, Handback::Manual, Mutation::None);
     let scope = world.scope();
     world.move_scope(scope, C);
@@ -132,7 +132,7 @@ fn an_abort_restores_the_source_and_leaves_nothing() {
 }
 
 #[test]
-fn a_move_that_stands_still_ends_by_itself() {
+fn a_stalled_move_times_out() {
     let mut world = filled(settled(Handback::Manual));
     quiesce(&mut world);
     world.paused_until[C] = world.now + 60_000 * MILLISECOND;
@@ -196,7 +196,7 @@ fn crash_at(step: usize, crashing: &[usize], cut: bool) -> Option<bool> {
 }
 
 #[test]
-fn a_crash_at_any_step_ends_before_or_after_the_move() {
+fn a_move_is_atomic_under_a_crash_at_any_step() {
     for (crashing, cut) in [
         (&[A][..], false),
         (&[C], false),

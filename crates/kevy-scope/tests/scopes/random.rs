@@ -28,7 +28,7 @@ fn options(seed: u64, mutation: Mutation) -> Options {
     }
 }
 
-/// One run: faults, then peace, and what must hold then.
+/// One run: injects faults, heals the cluster, and checks the final invariants.
 fn run(seed: u64, mutation: Mutation) -> World {
     run_with(seed, mutation, step)
 }
@@ -98,7 +98,7 @@ fn step(world: &mut World) {
     }
 }
 
-/// One of five members loses its disk, once, and is none that ever had keys.
+/// Wipes the disk of one of five members, once. It picks a member that never had keys.
 fn lose_memory(world: &mut World) {
     let member = world.options.members - 1;
     let held = world.sites[member]
@@ -291,14 +291,14 @@ fn invariants_hold_under_random_faults() {
     }
 }
 
-/// Many more: for whoever changes the machine.
+/// Runs many more seeds, for use after changing the state machine.
 #[test]
 #[ignore = "takes minutes"]
 fn invariants_hold_for_many_more_seeds() {
     println!("{:#?}", runs(RUNS..6_000));
 }
 
-/// What happened in all runs, none of which broke anything.
+/// Runs all seeds, checks that none breaks an invariant, and returns the counts of events.
 fn runs(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, u64> {
     let mut counts = BTreeMap::new();
     for seed in seeds {

@@ -87,7 +87,7 @@ fn ingest(
 }
 
 #[test]
-fn a_target_refuses_what_is_not_for_it() {
+fn a_target_refuses_invalid_or_misaddressed_move_frames() {
     let world = settled(Handback::Manual);
     let (mut target, now) = (world.ownership(C).clone(), world.clock(C));
     let frame = |from: usize, to: usize, term: u64| {

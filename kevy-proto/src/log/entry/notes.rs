@@ -41,7 +41,7 @@ impl<'a> Entries<'a> {
         Some(self.note().map(Item::Note).ok_or(EntryFault::Malformed))
     }
 
-    /// Takes a note. Nothing is left behind a malformed one.
+    /// Reads a note. A malformed one ends the iteration.
     fn note(&mut self) -> Option<Note> {
         let (length, rest) = core::mem::take(&mut self.rest)[1..].split_first_chunk()?;
         let (note, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;

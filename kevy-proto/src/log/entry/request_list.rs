@@ -9,8 +9,7 @@ use unsigned_varint::encode;
 
 /// The room before the first request: for the header of a frame, the kind of an entry and the longest count.
 const ROOM_BYTES: usize = FRAME_HEADER_BYTES + 1 + 10;
-/// Behind a long word there is room for this many bytes, so that the options of a `SET` do not move
-/// its value.
+/// The spare capacity after a long argument, so that appending the options of a `SET` does not reallocate its value.
 const TAIL_BYTES: usize = 128;
 const LONG_WORD_BYTES: usize = 4096;
 
@@ -31,7 +30,7 @@ impl RequestList {
             self.bytes.extend_from_slice(&[0; ROOM_BYTES]);
         }
         self.count += 1;
-        // The number of its words, which usually takes one byte.
+        // Reserve one byte for the argument count, which usually suffices.
         self.bytes.extend_from_slice(&[0]);
         self.bytes.len()
     }
@@ -49,7 +48,7 @@ impl RequestList {
         Span { start, length }
     }
 
-    /// Ends the request that has these `words`, which may move.
+    /// Ends the request whose arguments are at these spans. The spans shift if the count needs more than one byte.
     #[inline]
     pub fn end_request(&mut self, begin: usize, words: &mut [Span]) {
         match words.len() {
@@ -94,7 +93,7 @@ impl RequestList {
         self.count = 0;
     }
 
-    /// Room for the header of a frame, and behind it the requests as one entry of effects.
+    /// Returns the buffer as a frame: room for the header, followed by the requests as one entry.
     pub fn into_frame(mut self) -> BytesMut {
         self.bytes.resize(self.bytes.len().max(ROOM_BYTES), 0);
         let mut digits = encode::u64_buffer();

@@ -49,7 +49,7 @@ impl Drop for Controller {
         self.shared.is_stopped.store(true, SeqCst);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
-            // A panic has aborted the process already.
+            // The result is ignored, because a panic would already have aborted the process.
             _ = thread.join();
         }
     }
@@ -138,7 +138,7 @@ fn unused_ticks(text: &str, usable: &[usize], counts_niced: bool) -> Option<u64>
         let mut ticks = fields.split(' ').map(|field| field.parse::<u64>().ok());
         let (niced, idle, io_wait) = (ticks.nth(1)??, ticks.nth(1)??, ticks.next()??);
         let niced = if counts_niced { niced } else { 0 };
-        // Time that the hypervisor has taken is lost on every core alike, and is no program's here.
+        // Steal time affects all cores alike, so it does not count as use by another program.
         let stolen = ticks.nth(2).flatten().unwrap_or(0);
         Some(
             [idle, io_wait, niced, stolen]

@@ -39,8 +39,8 @@ struct Shared {
 }
 
 struct Published {
-    /// The lowest bit says whether the shard works. If not, the others are the nanoseconds that it has worked. If so, they are
-    /// the nanoseconds that it has not, so that a reader sees the time of a long turn pass.
+    /// The lowest bit says whether the shard is busy. The other bits hold its total busy nanoseconds while it is idle,
+    /// and its total idle nanoseconds while it is busy, so a reader sees a long turn's time accumulate.
     time: AtomicU64,
     commands: AtomicU64,
     has_clients: AtomicBool,
@@ -59,7 +59,7 @@ pub(crate) struct Gauge {
     working_since: Instant,
     /// When the load was last checked, and `busy_nanos` then.
     checked: (Instant, u64),
-    /// The commands as the shard last counted them, and without its resets.
+    /// The shard's last command count, and a running total that ignores `CONFIG RESETSTAT`.
     commands: (u64, u64),
     fixed_by: Option<&'static str>,
 }
@@ -133,7 +133,7 @@ impl Shared {
         }
     }
 
-    /// `wakes_all` makes sleeping shards take the decision up at once.
+    /// Publishes the controller's decision. With `wakes_all`, sleeping shards are woken to apply it at once.
     fn publish(&self, policy: &Policy, transfers: &[Transfer], wakes_all: bool) {
         let decision = (policy.active() as u32) << 16 | policy.reason() as u32;
         // Every shard reads this in each turn, so it is written only when it changes.

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 /// A shard that works for this part of the time is saturated.
 const SATURATED: f64 = 0.85;
-/// Below this load the saturation is over. An increase that seemed slower may only have met the end of a burst.
+/// Below this load the shards are no longer saturated, so lower throughput after adding one may only mean that a burst has ended.
 const RELAXED: f64 = 0.75;
 /// Below this load a single active shard needs no watching.
 pub(super) const WATCHED: f64 = 0.5;
-/// How much work one shard takes when shards are given up. The same requests cost less there than they did on two.
+/// The load that the first shard can absorb when shards are deactivated. The same requests cost less on one shard than on two.
 const FIRST_SHARD_LOAD: f64 = 0.8;
 /// How much work each further shard takes when shards are deactivated.
 const FURTHER_SHARD_LOAD: f64 = 0.65;
@@ -25,15 +25,15 @@ const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
 const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
 /// The shortest window that shows saturation.
 const SHORT_WINDOW: Duration = Duration::from_millis(35);
-/// After this time an increase is judged by its throughput.
+/// How long added shards run before their throughput is judged.
 const TRIAL: Duration = Duration::from_millis(150);
-/// An increase that leaves less than this part of the throughput is undone.
+/// Added shards are deactivated again if the throughput falls below this fraction.
 const TOLERATED_RATE: f64 = 0.9;
 /// After this time it shows whether undoing an increase has brought the throughput back.
 const RETRIAL: Duration = Duration::from_millis(75);
 /// An increase that was slower although it kept all shards busy is tried once more after this time.
 const SECOND_TRIAL_DELAY: Duration = Duration::from_millis(100);
-/// The window by which shards are given up.
+/// The sampling window for the decision to deactivate shards.
 const LONG_WINDOW: Duration = Duration::from_millis(250);
 /// Connections are transferred from a saturated shard to one whose load is lower by this much.
 const IMBALANCE: f64 = 0.3;
@@ -41,9 +41,9 @@ const IMBALANCE: f64 = 0.3;
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(100);
 /// A change that is reversed within this time was a mistake.
 const REGRET: Duration = Duration::from_secs(1);
-/// For how long a mistake is not repeated, at first and at most. The time grows fourfold with each.
+/// The first and the longest backoff after a change had to be reversed. It grows fourfold each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(256));
-/// A throughput that has changed by this factor means another load, to which earlier mistakes do not apply.
+/// If the throughput changes by this factor, the workload counts as new and the backoff is reset.
 const OTHER_LOAD: f64 = 1.5;
 
 /// Why the present number of shards is active.
@@ -177,7 +177,7 @@ impl Policy {
             return Vec::new();
         };
         if self.active == 1 && whole.client_load < WATCHED {
-            // The load to which earlier mistakes applied has ended.
+            // The workload that caused the backoff has ended.
             (self.reason, self.spreading) = (Reason::LightLoad, Backoff::default());
             self.undone_rate = None;
             self.samples.clear();
@@ -282,7 +282,7 @@ impl Policy {
         else {
             return false;
         };
-        // A load that has ended says nothing about the increase.
+        // If the load has ended, the lower throughput says nothing about the added shards.
         let is_slower = window.commands_per_second < before * TOLERATED_RATE
             && window.loads.iter().sum::<f64>() >= WATCHED;
         if !is_slower {
@@ -380,12 +380,12 @@ impl Backoff {
         (self.until, self.rate) = (now + self.last, None);
     }
 
-    /// Waits only briefly, and leaves the first full backoff to the next mistake.
+    /// Backs off only briefly. The first full backoff is left to the next reversed change.
     fn note_doubt(&mut self, now: Duration) {
         (self.last, self.until) = (SECOND_TRIAL_DELAY, now + SECOND_TRIAL_DELAY);
     }
 
-    /// Forgets the mistakes once the load is another.
+    /// Resets the backoff once the throughput shows a different workload.
     fn note_rate(&mut self, now: Duration, rate: f64) {
         // After the backoff the change may have been repeated, and another number of shards has another throughput.
         if now >= self.until {

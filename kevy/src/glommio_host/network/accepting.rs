@@ -75,7 +75,7 @@ impl Network {
                 Err(error @ (Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::NOBUFS)) => {
                     return self.pause_accepting(index, error);
                 }
-                // The connection was gone before it was accepted, or a signal came: the next one.
+                // The connection was aborted before it was accepted, or a signal arrived. Try the next one.
                 Err(_) => {}
             }
         }

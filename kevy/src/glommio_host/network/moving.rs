@@ -9,10 +9,11 @@ use rustix::fd::AsRawFd;
 
 /// A system call costs about as much as the requests in this many bytes.
 const CALL_BYTES: usize = 512;
-/// A connection moves if it exceeds what is left of a transfer by at most this factor. At 2 the move would only mirror the imbalance.
+/// A connection may move if its traffic is at most this multiple of what remains to be transferred. At 2, the move
+/// would only reverse the imbalance.
 const OVERSHOOT: f64 = 1.5;
 
-/// Once in this many periods a shard repeats what follows from being active or not.
+/// Every this many periods, a shard reapplies its active or inactive role to its listeners and connections.
 const PERIODS_PER_RETRY: u32 = 8;
 
 /// A connection on its way to a shard.
@@ -89,7 +90,7 @@ impl Network {
         (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()))
     }
 
-    /// Does what follows from this shard being active or not.
+    /// Adjusts this shard's listeners and connections to whether it is active.
     #[cold]
     fn take_role(&mut self, evens_out: bool) {
         if let Err(error) = self.watch_listeners() {
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_counts_for_two_periods() {
+    fn recorded_traffic_expires_after_two_periods() {
         let mut traffic = Traffic::default();
         traffic.add(7, 10);
         traffic.add(8, 20);

@@ -103,13 +103,13 @@ impl Copier {
             head.generation,
             snapshot,
         )) {
-            // No scrub replaces an old snapshot that is damaged.
+            // An old snapshot may be damaged, since the scrub does not cover it, so fall back to the newest.
             Err(_) if snapshot != head.snapshot && self.remote.head().is_ok() => {
                 return self.begin_track(head, head.snapshot);
             }
             begun => begun?,
         };
-        // The names keep their order, whatever the clock does.
+        // A new track's name must sort after the last one, even if the clock went back.
         let last = tracks(&self.directory)?
             .iter()
             .filter_map(|name| Some(parse_name(name)?.0))
@@ -136,7 +136,7 @@ fn compress_before(track: &Path, number: u64) -> Outcome<()> {
     Ok(complete.try_for_each(|name| compress(track, name, || true))?)
 }
 
-/// Returns its path.
+/// Removes any unfinished track, and returns the path for the next one.
 fn clear_unfinished(directory: &Path) -> io::Result<PathBuf> {
     match fs::remove_dir_all(directory.join(UNFINISHED)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),

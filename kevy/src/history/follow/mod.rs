@@ -42,18 +42,18 @@ struct Follower<'a> {
     server: &'a Endpoint,
     keep_ms: u64,
     known: Known,
-    /// The epoch of the group, and the last one in which a round has copied all that it wanted.
+    /// The group's current epoch, and the last epoch in which a round copied everything.
     epoch: u64,
     copied_epoch: u64,
     /// The server that has last said whom to follow.
     informant: Option<(Endpoint, Remote)>,
     /// By the name of their server.
     copiers: BTreeMap<String, Copier>,
-    /// What was last reported of each server, and under the empty name of all.
+    /// The last reported fault of each server. The empty name stands for faults of the whole backup.
     faults: BTreeMap<String, String>,
 }
 
-/// Whoever reads the messages may be gone, and the backup goes on.
+/// Prints a message. A closed output must not stop the backup.
 fn report(text: &str) {
     _ = writeln!(std::io::stderr(), "{} {text}", time::show(time::now()));
 }
@@ -201,7 +201,8 @@ impl Follower<'_> {
     fn ask(&mut self, server: Endpoint, mut remote: Remote) -> Outcome<BTreeMap<String, Endpoint>> {
         let info = remote.info()?;
         self.check_group(&info)?;
-        // The present primary may have been down during an epoch that this backup has missed. Only the others have its times then.
+        // The current primary may have been down during an epoch that this backup has missed. Only the other members'
+        // logs then have that epoch's timestamps.
         self.epoch = info.number("members_epoch").unwrap_or_default() as u64;
         let wanted = servers_to_follow(
             &server,
@@ -278,7 +279,7 @@ fn servers_to_follow(
         .collect()
 }
 
-/// Those of the members, or else of a server and its replicas.
+/// The addresses of the group's members, or else of a server and its replicas.
 fn addresses(server: &Endpoint, info: &Info) -> Vec<String> {
     let (members, replicas) = (info.rows("member"), info.rows("slave"));
     if members.is_empty() {

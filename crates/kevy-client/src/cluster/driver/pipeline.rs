@@ -44,7 +44,7 @@ impl<C: LinkOwner> Driver<C> {
                 let collected = self.collect(target, now, begun, &mut outcomes).await;
                 if let Err((at, failure)) = collected {
                     note_failure(&journeys, &now[at..], failure, &mut outcomes);
-                    // What comes later must not overtake what failed.
+                    // Later commands for this node are held back, so that they cannot overtake the failed ones.
                     rest[index] = &[];
                 }
             }
@@ -72,7 +72,7 @@ impl<C: LinkOwner> Driver<C> {
         (journeys, groups)
     }
 
-    /// A command from `MULTI` to `EXEC` that was sent again by itself would run outside its transaction.
+    /// Marks the commands from `MULTI` to `EXEC` as not retryable, since a retry would run outside the transaction.
     fn note_transactions(&mut self, target: &Address, all: &[usize], journeys: &mut [Journey<'_>]) {
         let mut open = self.transaction(target);
         for at in all {
@@ -121,7 +121,7 @@ impl<C: LinkOwner> Driver<C> {
         Ok(())
     }
 
-    /// Tells the errors of scripts from refusals, before any wait lets a refusal pass.
+    /// Probes whether script errors are really refusals by the server. This precedes any wait, during which a refusal could end.
     async fn vet(&mut self, journeys: &mut [Journey<'_>], outcomes: &Outcomes) {
         for (journey, outcome) in journeys.iter_mut().zip(outcomes) {
             let Some(Ok(reply @ Reply::Error(_))) = outcome else {

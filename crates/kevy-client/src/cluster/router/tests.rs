@@ -72,7 +72,7 @@ fn moved_changes_the_owner_and_asks_for_the_topology() {
 }
 
 #[test]
-fn ask_holds_once() {
+fn an_ask_redirect_applies_to_one_request_only() {
     let mut router = router();
     let call = set();
     let mut journey = router.depart(&call);
@@ -104,23 +104,23 @@ fn the_writer_of_a_prefix_is_remembered() {
     let sister = Call::write("DEL").key(b"app:billing:2");
     assert_eq!(router.depart(&sister).target(), &far);
     assert!(router.knows(&far));
-    // What that node says of slots holds there, and not here.
+    // That node's `MOVED` applies to its own cluster, not to this one.
     assert!(
         router
             .arrive(&mut journey, error("MOVED 12182 far:8"))
             .is_none()
     );
     assert_eq!(router.depart(&set()).target(), &address(2));
-    // Reads go there, too; others' writes do not.
+    // Reads of the prefix go to its writer too, but writes of other prefixes do not.
     let read = Call::read("GET").key(key);
     assert_eq!(router.depart(&read).target(), &far);
     let other = Call::write("SET").key(b"app:auth:1").arg("v");
     assert_ne!(router.depart(&other).target(), &far);
 }
 
-/// A writer of `far:7`, and how it answers: whether it is forgotten, and whether the command is sent again.
+/// For each response of the writer `far:7`, checks whether it is forgotten and whether the command is retried.
 #[test]
-fn a_writer_that_is_gone_is_forgotten_and_asked_about() {
+fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
     let read = Call::read("GET").key(b"p:1");
     let write = Call::write("SET").key(b"p:1").arg("v");
     let silent = || {
@@ -133,7 +133,7 @@ fn a_writer_that_is_gone_is_forgotten_and_asked_about() {
         (&write, fenced(), true, true),
         (&write, error("READONLY no"), true, true),
         (&write, silent(), true, false),
-        // Whoever has cut a connection may be there.
+        // A node that has closed a connection may still be up.
         (&write, cut(true), false, false),
         (&read, cut(true), false, true),
     ] {
@@ -162,7 +162,7 @@ fn a_writer_that_is_gone_is_forgotten_and_asked_about() {
         assert_eq!(journey.target() == &next, again, "{case}");
         assert_eq!(router.depart(call).target(), &next);
     }
-    // What a node of the cluster says of itself is the caller's.
+    // The same refusal from a node of the cluster itself is returned to the caller.
     let mut router = router();
     let mut journey = router.depart(&write);
     let end = router.arrive(&mut journey, error("READONLY no"));
@@ -202,7 +202,7 @@ fn redirects_are_bounded() {
 }
 
 #[test]
-fn only_what_cannot_have_been_carried_out_twice_is_sent_again() {
+fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
     let mut router = router();
     let (set, get) = (set(), get());
     for (call, sent, again) in [
@@ -238,7 +238,7 @@ fn failures_are_bounded_and_commands_without_key_try_every_node() {
 }
 
 #[test]
-fn a_cluster_that_is_down_is_looked_at_again() {
+fn clusterdown_refreshes_the_topology() {
     let mut router = router();
     let call = set();
     let mut journey = router.depart(&call);
@@ -253,7 +253,7 @@ fn a_cluster_that_is_down_is_looked_at_again() {
 }
 
 #[test]
-fn a_pipeline_is_dealt_out_in_order() {
+fn a_pipeline_is_split_among_nodes_in_order() {
     let router = router();
     let keys: [&[u8]; 4] = [b"foo", b"bar", b"{foo}1", b"{bar}1"];
     let calls: Vec<_> = keys.iter().map(|key| Call::read("GET").key(key)).collect();

@@ -8,7 +8,7 @@ fn address(host: &str) -> Address {
     Address::new(host, 1)
 }
 
-/// What becomes of a journey of [`set`], and the waits on its way.
+/// Routes the command from [`set`] to its end, and returns the result with the waits.
 fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Vec<Duration>) {
     let mut router = Router::new(("primary", 1), &[]);
     let call = set();
@@ -24,7 +24,7 @@ fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Ve
 }
 
 #[test]
-fn a_scope_on_its_way_is_waited_for_5_to_80_ms_and_seven_times() {
+fn a_migrating_scope_is_retried_seven_times_after_5_to_80_ms() {
     let (end, pauses) = travel(|| Ok(Reply::Error("QUIESCED migrating to h:1".into())));
     assert!(matches!(end, Ok(Reply::Error(_))));
     let expected = [5, 10, 20, 40, 80, 80].map(Duration::from_millis);
@@ -46,7 +46,7 @@ fn what_no_server_would_accept_is_an_error_at_once() {
 }
 
 #[test]
-fn a_read_that_was_cut_is_asked_again_where_it_was() {
+fn an_interrupted_read_is_retried_on_the_same_node() {
     let mut router = Router::new(("primary", 1), &[("replica", 1)]);
     let (set, get) = (set(), Call::read("GET").key(b"k"));
     let writer = address("writer");
@@ -57,7 +57,7 @@ fn a_read_that_was_cut_is_asked_again_where_it_was() {
     assert!(router.arrive(&mut journey, cut).is_none());
     assert_eq!(journey.target(), &writer);
     assert!(journey.take_pause().is_some() && router.knows(&writer));
-    // It is gone for good: whoever knows the scopes is asked.
+    // The writer refuses connections, so the primary is asked for the scopes.
     let refused = Err(Failure::unsent(KevyError::Closed));
     assert!(router.arrive(&mut journey, refused).is_none());
     assert_eq!(journey.target(), &address("primary"));

@@ -107,7 +107,7 @@ impl Cluster {
     pub(crate) fn crash(&mut self, index: usize) {
         self.sites[index].crash();
         for site in &mut self.sites {
-            // Its connections are gone.
+            // The crashed member's connections close, so its acknowledgements are forgotten.
             site.acks.retain(|(_, replica), _| *replica != index);
         }
     }

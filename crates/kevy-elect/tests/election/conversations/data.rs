@@ -20,7 +20,7 @@ fn scattered() -> Table {
 }
 
 #[test]
-fn what_the_quorum_has_is_fetched_before_writes_open() {
+fn a_winner_fetches_the_entries_of_its_quorum_before_it_accepts_writes() {
     let mut table = scattered();
     table.fetches = false;
     table.until(8_000, |table| {
@@ -148,7 +148,7 @@ fn mix(table: &mut Table, member: usize, is_mixed: bool) {
 }
 
 #[test]
-fn a_member_with_a_mixed_copy_is_not_elected_but_votes_for_an_up_to_date_one() {
+fn a_partially_synced_member_is_not_elected_but_votes_for_an_up_to_date_one() {
     let mut table = Table::settled(3, 2);
     table.cluster.write(0, 0);
     table.pass(500);
@@ -159,7 +159,7 @@ fn a_member_with_a_mixed_copy_is_not_elected_but_votes_for_an_up_to_date_one() {
 }
 
 #[test]
-fn nothing_is_fetched_from_a_member_with_a_mixed_copy() {
+fn nothing_is_fetched_from_a_partially_synced_member() {
     let mut table = Table::settled(3, 2);
     // c has more entries in total, and lacks a write that b has acknowledged.
     table.stalled.extend([(1, 1), (2, 0)]);

@@ -56,7 +56,7 @@ fn a_handover_can_be_aborted_until_the_primary_resigns() {
 }
 
 #[test]
-fn a_target_that_dies_is_replaced_by_whoever_is_furthest() {
+fn a_handover_target_that_dies_is_replaced_by_the_most_up_to_date_member() {
     let mut table = Table::settled(3, 1);
     table.pass(500);
     // The target has all writes, but never hears of the hand-over.

@@ -70,7 +70,7 @@ fn a_one_way_loss_of_messages_is_detected() {
 #[test]
 fn a_restarted_member_waits_out_the_promises_it_may_have_forgotten() {
     let mut table = Table::settled(5, 1);
-    // d and e have heard a just now. They restart, and cannot hear it any more; b and c never could for a while.
+    // `d` and `e` have just heard `a`, and then restart without contact to it. `b` and `c` have not heard it for a while.
     table.isolate(0);
     table.pass(3_000);
     for member in [1, 2, 3, 4] {

@@ -47,7 +47,7 @@ fn refusal(message: &Message) -> Option<(Refusal, Epoch)> {
     Some((refuse.reason, refuse.epoch))
 }
 
-/// Three members, a was primary and is dead, b is free and does not stand yet.
+/// Three members whose primary `a` has died. The promise of `b` has expired, but it is not a candidate yet.
 fn free() -> Table {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
@@ -128,7 +128,7 @@ fn a_member_without_its_ballot_does_not_vote_until_it_learns_the_epoch() {
 }
 
 #[test]
-fn a_lost_copy_does_not_vote_before_it_is_whole() {
+fn a_member_that_lost_its_disk_does_not_vote_until_it_has_resynced() {
     let mut table = Table::settled(3, 1);
     table.cluster.write(0, 0);
     table.cluster.crash(1);
@@ -137,7 +137,7 @@ fn a_lost_copy_does_not_vote_before_it_is_whole() {
     table.stalled.insert((1, 0));
     table.pass(7_000);
     assert!(table.ballot(1).hollow);
-    // The entry is on a and c. Were a to die now, b could elect c, but not itself be counted on for what c might lack.
+    // Only `a` and `c` have the entry. When `a` dies, `b` has not caught up, so its vote must not complete a majority.
     table.cluster.crash(0);
     table.pass(20_000);
     assert_eq!(table.primary(), None, "c alone is no majority");
@@ -149,7 +149,7 @@ fn a_lost_copy_does_not_vote_before_it_is_whole() {
 }
 
 #[test]
-fn empty_members_wait_for_a_lost_copy_only_if_a_primary_has_written_to_it() {
+fn empty_members_delay_the_election_only_for_data_that_a_primary_wrote() {
     for (epoch, waits) in [(Epoch(0), false), (Epoch(1), true)] {
         let mut table = Table::new(3, 1);
         table.stalled.extend([(1, 0), (2, 0)]);
@@ -173,7 +173,7 @@ fn empty_members_wait_for_a_lost_copy_only_if_a_primary_has_written_to_it() {
 }
 
 #[test]
-fn a_lost_copy_becomes_whole_although_the_primary_is_always_ahead() {
+fn a_member_that_lost_its_disk_completes_its_resync_under_constant_writes() {
     let mut table = Table::settled(3, 1);
     table.cluster.crash(1);
     table.cluster.wipe(1, &table.options);
@@ -219,7 +219,7 @@ fn entries_that_arrive_while_the_ballot_is_written_count_against_the_candidate()
 }
 
 #[test]
-fn a_refusal_says_the_epoch_and_the_next_candidacy_is_above_it() {
+fn a_refused_vote_carries_the_epoch_and_the_next_candidacy_exceeds_it() {
     let mut table = free();
     let first = offer(&table, 2, 1, 9, 9);
     assert!(matches!(answer(&mut table, &first), Message::Accept(_)));
@@ -260,7 +260,7 @@ fn another_member_stands_if_the_best_candidate_is_not_heard() {
     table.cluster.crash(0);
     // b has the best copy and hears everybody, but nobody hears b.
     table.cut.extend((0..5).map(|other| (1, other)));
-    // It hears them say that they are free, so it counts as one that could stand until it is down.
+    // `b` hears that the others could vote, so they wait for it as a candidate until it counts as down.
     table.until(14_000, |table| table.primary().is_some());
     assert_eq!(table.primary(), Some(2));
 }
@@ -391,7 +391,7 @@ fn a_single_member_elects_itself() {
 }
 
 #[test]
-fn strangers_and_other_tables_are_ignored() {
+fn messages_from_non_members_or_with_another_member_list_are_ignored() {
     let mut table = Table::settled(3, 1);
     let before = table.cluster.sites[1].election.clone();
     let good = offer(&table, 2, 1, 50, 9);

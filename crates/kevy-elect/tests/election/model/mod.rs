@@ -29,7 +29,7 @@ fn no_reachable_state_breaks_an_invariant() {
     }
 }
 
-/// No member can tell an old image of its disk from a long downtime. These are the two cases in which nobody else can tell it either.
+/// A member cannot tell a restored disk image from a long downtime. In these two cases no other member can either.
 #[test]
 fn a_restored_disk_breaks_safety_if_the_majority_knows_nothing_newer() {
     for (scene, harm) in LIMITS {
@@ -91,7 +91,7 @@ const MUTANTS: &[(Mutation, &str, Violation)] = &[
 ];
 
 #[test]
-fn every_mutant_is_caught_in_its_scene() {
+fn the_model_checker_catches_every_mutant() {
     for (mutant, name, violation) in MUTANTS {
         let scene = SCENES
             .iter()

@@ -118,7 +118,7 @@ impl Scene {
     }
 }
 
-/// `down_after` passes. Nobody has heard yet that the others are free.
+/// Lets `down_after` pass, before any member has heard that the others' promises have expired.
 fn wait(world: &mut World, links: &str) {
     world.run(3, links);
     world.tick();
@@ -224,7 +224,7 @@ fn a_starts_late(world: &mut World) {
     world.hear(A, C);
 }
 
-/// Nobody has heard of the smaller set, or of the write behind it.
+/// `a` has dropped `b` from the in-sync set, but nobody has heard of that or of the next write.
 fn a_tries_to_drop_b(world: &mut World) {
     a_writes(world);
     world.give(A, Input::Toggle(B));
@@ -232,7 +232,7 @@ fn a_tries_to_drop_b(world: &mut World) {
     wait(world, "bc");
 }
 
-/// Only the reader has heard of the smaller set.
+/// Only the reader has heard that `a` dropped `b` from the in-sync set.
 fn a_has_dropped_b(world: &mut World) {
     a_writes(world);
     world.give(A, Input::Toggle(B));
@@ -241,7 +241,7 @@ fn a_has_dropped_b(world: &mut World) {
     (0..4).for_each(|_| world.tick());
 }
 
-/// a returns with an image from before what `meanwhile` does.
+/// Restarts `a` from a disk image that was taken before `meanwhile` ran.
 fn restore_a(world: &mut World, meanwhile: fn(&mut World)) {
     a_writes(world);
     let image = world.sites[A].disk.clone();

@@ -30,7 +30,7 @@ impl Field {
         (self.offset + self.bits as usize).div_ceil(8)
     }
 
-    /// The bytes that it lies in.
+    /// The range of bytes that the field occupies.
     pub(super) fn byte_range(self) -> core::ops::Range<usize> {
         self.offset / 8..self.end_bytes()
     }
@@ -99,7 +99,7 @@ impl Field {
         (1 << self.bits) - 1
     }
 
-    /// Bits of the window below the field.
+    /// The number of bits in the byte window after the field's lowest bit.
     fn shift(self) -> u32 {
         WINDOW_BYTES as u32 * 8 - (self.offset % 8) as u32 - self.bits
     }

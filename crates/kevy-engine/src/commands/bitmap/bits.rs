@@ -4,7 +4,7 @@
 
 use core::ops::Range;
 
-/// Bytes of a word.
+/// The size of a machine word.
 const WORD_BYTES: usize = size_of::<u64>();
 
 /// A bitwise operation between strings.

@@ -112,7 +112,7 @@ fn spread(number: u32) -> u64 {
     steps.fold(start, |bits, (shift, mask)| (bits | bits << shift) & mask)
 }
 
-/// The even bits, together.
+/// Packs the even bits of a number into consecutive bits.
 fn compact(bits: u64) -> u32 {
     let mut bits = bits & Y_BITS;
     for (at, (shift, _)) in SPREADING.iter().enumerate().rev() {
@@ -129,7 +129,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bits_are_interleaved_and_back(x: u32, y: u32) {
+        fn bit_interleaving_round_trips(x: u32, y: u32) {
             let bits = interleave(x, y);
             prop_assert_eq!((compact(bits >> 1), compact(bits)), (x, y));
         }

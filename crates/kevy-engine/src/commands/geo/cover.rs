@@ -124,7 +124,7 @@ mod tests {
         }
 
         #[test]
-        fn a_cover_is_not_much_larger_than_its_circle(
+        fn the_covering_cells_are_not_much_larger_than_the_search_circle(
             longitude in -170.0..170.0,
             latitude in -60.0..60.0,
             radius in 100.0..100_000.0,

@@ -392,7 +392,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Keeps as many places as were asked for, in their order. Returns whether others would have done as well.
+    /// Sorts the results and applies `COUNT`. Returns whether another selection would have been equally valid.
     fn choose(&self, found: &mut Vec<Found>) -> bool {
         let has_more = self.count > 0 && found.len() > self.count;
         if self.any {

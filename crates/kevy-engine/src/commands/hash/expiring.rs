@@ -73,7 +73,7 @@ impl Wish {
         Ok(2)
     }
 
-    /// Whether the fields go at once. Applied from a log or a primary they stay: their `HDEL` follows.
+    /// Whether the deadline has passed, so that the fields are removed at once. In a replay they stay until their `HDEL` follows.
     fn has_passed(self, cx: &Context<'_>) -> bool {
         match self {
             Self::At(at) => at <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore,
@@ -200,7 +200,7 @@ impl<'a> Order<'a> {
         })
     }
 
-    /// Whether the key and the fields are there or not as they must be.
+    /// Whether the existence conditions on the key and the fields hold.
     fn permits(&self, hash: &Hash, now_ms: i64) -> bool {
         if self
             .key_must_exist

@@ -166,8 +166,8 @@ impl<'a> DeadlineChange<'a> {
     }
 }
 
-/// Reads options and one `FIELDS`. `fields` takes its part of what follows that word; `option` reads the option with which its
-/// arguments begin, and says how many that takes, 0 if it is none.
+/// Parses options and one `FIELDS` clause, in any order. `fields` parses that clause. `option` parses one option and
+/// returns how many arguments it took, or 0 if there is none.
 pub(super) fn in_any_order<'a>(
     mut rest: Args<'a>,
     fields: impl Fn(Args<'a>) -> Result<Args<'a>, ErrorReply>,
@@ -192,7 +192,7 @@ pub(super) fn in_any_order<'a>(
     found.ok_or(ErrorReply::text("ERR missing FIELDS argument"))
 }
 
-/// The arguments of as many fields as the first of `rest` says; `bad_count` is the error for a count out of range.
+/// Takes the field arguments, whose count is the first of `rest`. `bad_count` is the error for a count out of range.
 pub(super) fn counted<'a>(
     rest: Args<'a>,
     args_per_field: usize,

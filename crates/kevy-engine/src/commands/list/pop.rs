@@ -116,8 +116,8 @@ pub(super) fn pop_batch(
     Ok(false)
 }
 
-/// Removes up to `most` elements from an end of the list at `key`, after `meet` saw how many and which. `None` if there is
-/// no list.
+/// Pops up to `most` elements from one end of the list at `key`, after passing their count and values to `meet`.
+/// Returns `None` if there is no list.
 pub(super) fn take(
     keyspace: &mut Keyspace,
     now: Now,

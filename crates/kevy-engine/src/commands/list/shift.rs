@@ -96,8 +96,7 @@ pub(super) fn move_element(
     Ok(Some(element))
 }
 
-/// Moves an element of the list at `key` from one end to another. That it may stay where it is makes no difference to those
-/// who watch the key, as in Redis.
+/// Rotates the list at `key`. As in Redis, it counts as a change for `WATCH` even if the element stays in place.
 fn rotate(
     keyspace: &mut Keyspace,
     now: Now,

@@ -87,7 +87,7 @@ const STORE: Flags = Flags::WRITE.with(Flags::DENYOOM);
 const INTERSECTION_COMPLEXITY: &str = "O(K N) for K sets, the smallest with N members";
 const TOTAL_COMPLEXITY: &str = "O(N) for N members in all inputs";
 
-/// How sets become one.
+/// The operation that combines sets.
 #[derive(Clone, Copy)]
 enum Combination {
     Intersection,
@@ -267,7 +267,7 @@ fn difference(sets: &[Option<&Set>], limits: &EncodingLimits) -> Set {
     let removals: usize = others.iter().map(|set| set.len()).sum();
     let lookups = first.len() * others.len();
     let mut left = Set::default();
-    // Most lookups end at the first set that has the member.
+    // The lookups count half, because each stops at the first set that has the member.
     if lookups / 2 <= first.len() + removals {
         others.sort_by_key(|set| core::cmp::Reverse(set.len()));
         let kept = first

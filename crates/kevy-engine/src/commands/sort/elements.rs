@@ -8,9 +8,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::ErrorReply;
 
-/// The elements of the collection at `key`, none if there is no key: those wanted and no more if their order stays, else
-/// all. A set that is stored in its own order, which is none, is sorted by text instead: the result then depends on the
-/// set alone.
+/// Loads the elements of the collection at `key`: only the requested range if no sorting follows, and otherwise all. An
+/// unsorted set that is to be stored is sorted as text, so that the result is deterministic.
 pub(super) fn load<'a>(
     cx: &mut Context<'_>,
     key: &[u8],

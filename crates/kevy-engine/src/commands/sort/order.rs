@@ -11,7 +11,7 @@ use kevy_proto::resp::ErrorReply;
 /// What an element is ordered by.
 enum Weight {
     Number(f64),
-    /// `None` comes first.
+    /// A text weight. A missing one sorts first.
     Text(Option<Vec<u8>>),
     /// By the element itself.
     Own,
@@ -60,7 +60,7 @@ pub(super) fn ordered(
     Ok(items.into_iter().map(|(_, element, _)| element).collect())
 }
 
-/// A weight, its element, and the element's place before.
+/// A weight, its element, and the element's original index.
 type Item = (Weight, Vec<u8>, usize);
 
 /// Whether different elements have the same text for a weight. Redis leaves their order to its sorting algorithm.
@@ -76,7 +76,7 @@ fn compare(a: &Item, b: &Item) -> Ordering {
         (Weight::Number(x), Weight::Number(y)) => x
             .partial_cmp(y)
             .unwrap_or(Ordering::Equal)
-            // Numbers alone would leave the order of equals open.
+            // Equal numeric weights are ordered by the element, to make the order deterministic.
             .then_with(|| a.1.cmp(&b.1)),
         (Weight::Text(x), Weight::Text(y)) => x.cmp(y),
         _ => a.1.cmp(&b.1),

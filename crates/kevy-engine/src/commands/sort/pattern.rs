@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_needs_a_name() {
+    fn an_arrow_without_a_field_name_is_part_of_the_key_pattern() {
         assert_eq!(split_field(b"_x->f"), (&b"_x"[..], Some(&b"f"[..])));
         assert_eq!(split_field(b"->f->g"), (&b""[..], Some(&b"f->g"[..])));
         assert_eq!(split_field(b"_x->"), (&b"_x->"[..], None));

@@ -107,7 +107,7 @@ impl Options {
         Ok(())
     }
 
-    /// The score that a member gets which has `old` and is given `score`; `None` if nothing is to happen.
+    /// The new score of a member whose score is `old` and that is given `score`, or `None` if the options rule the change out.
     fn decide(self, old: Option<f64>, score: f64) -> Result<Option<f64>, ErrorReply> {
         let Some(old) = old else {
             return Ok((!self.if_present).then_some(score));

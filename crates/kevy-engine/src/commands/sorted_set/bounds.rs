@@ -48,7 +48,7 @@ pub(super) enum Bounds<'a> {
 }
 
 impl Bounds<'_> {
-    /// The ranks that are in the range; for ranks counted from the end if `reverse`.
+    /// The ascending ranks that the range covers. If `reverse`, bounds given as ranks count from the highest element.
     pub(super) fn ranks(&self, set: &SortedSet, reverse: bool) -> Range<usize> {
         match self {
             Self::Ranks(bounds) => bounds.ranks(set.len(), reverse),
@@ -105,7 +105,7 @@ impl ScoreBounds {
         })
     }
 
-    /// The range from `min` to `max`, both included but for the excluded.
+    /// The ranks of the members with scores from `min` to `max`. Each bound is inclusive unless it is marked as excluded.
     pub(in crate::commands) fn ranks(&self, set: &SortedSet) -> Range<usize> {
         let below = |score| score < self.min || self.min_excluded && score <= self.min;
         let within = |score| score < self.max || !self.max_excluded && score <= self.max;
@@ -165,7 +165,7 @@ impl MemberBound<'_> {
 
 fn member_bound(text: &[u8]) -> Result<MemberBound<'_>, ErrorReply> {
     match text {
-        // A zero byte ends the sign, as in C.
+        // As in Redis's C strings, anything after a zero byte that follows `-` or `+` is ignored.
         [b'-'] | [b'-', 0, ..] => Ok(MemberBound::Lowest),
         [b'+'] | [b'+', 0, ..] => Ok(MemberBound::Highest),
         [b'[', bound @ ..] => Ok(MemberBound::Included(bound)),
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranks_are_cut_to_the_set() {
+    fn rank_ranges_are_clamped_to_the_set() {
         for (start, end, ranks, reversed) in [
             (0, -1, 0..5, 0..5),
             (1, 2, 1..3, 2..4),

@@ -106,7 +106,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// How sets become one.
+/// The operation that combines sorted sets.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Union,
@@ -235,7 +235,7 @@ struct Input<'a> {
 }
 
 impl Input<'_> {
-    /// A score as this input gives it; what is no number (infinity times 0) is 0.
+    /// Multiplies a score by this input's weight. NaN (infinity times 0) becomes 0.
     fn weighted(&self, score: f64) -> f64 {
         let weighted = self.weight * score;
         if weighted.is_nan() { 0.0 } else { weighted }
@@ -442,7 +442,7 @@ fn difference(inputs: &[Input<'_>], mut result: Accumulator) -> Accumulator {
         return result;
     };
     let others_len: usize = others.iter().map(|input| input.source.len()).sum();
-    // Whichever touches fewer members: seek those of the first in the others, or take away those of the others.
+    // Choose the cheaper method: look up each member of the first set in the others, or remove the others' members from it.
     let seek = first.source.len().saturating_mul(others.len()) / 2 <= others_len;
     first.source.each(|member, score| {
         let is_in = |input: &Input<'_>| input.source.score(member).is_some();

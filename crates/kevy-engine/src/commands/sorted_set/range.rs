@@ -95,7 +95,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// By what a range is given.
+/// Whether a range is given by rank, by score or by member.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -180,7 +180,7 @@ fn zrangestore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let request = Request::parse(args, form)?;
     let limits = cx.keyspace.encoding_limits();
     let set: Option<&SortedSet> = cx.keyspace.collection(args.at(2), cx.now, cx.effects)?;
-    // Among different scores, what a search by members finds depends on the encoding.
+    // If the scores differ, the result of a lexicographic range depends on the encoding.
     let is_defined =
         !matches!(request.bounds, Bounds::Members(_)) || set.is_some_and(has_one_score);
     let mut result = SortedSet::default();

@@ -94,7 +94,7 @@ fn zremrangebylex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply
     remove_range(cx, args.at(1), &bounds, "zremrangebylex")
 }
 
-/// The log is told the ranks, which mean the same wherever the set is the same.
+/// Removes a range. It is logged by rank, which gives the same result on every copy of the set.
 fn remove_range(
     cx: &mut Context<'_>,
     key: &[u8],

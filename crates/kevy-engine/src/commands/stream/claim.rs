@@ -41,7 +41,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Trim),
 ];
 
-/// How entries change hands.
+/// The options of a claim.
 #[derive(Debug)]
 struct Claim<'a> {
     consumer: &'a [u8],

@@ -73,7 +73,7 @@ pub(super) struct Removal {
     pub(super) left: u64,
     /// Entries that were deleted one by one, after the trim.
     deleted: Vec<StreamId>,
-    /// If a trim has deleted them: the last id, and the highest deleted one, which a trim leaves as it is.
+    /// If a trim deleted the entries: the stream's last id and highest deleted id, which a trim must not change.
     kept_ids: Option<(StreamId, StreamId)>,
     /// Groups, and what no longer pends in each.
     released: Vec<(Vec<u8>, Vec<StreamId>)>,

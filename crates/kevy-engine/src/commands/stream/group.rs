@@ -160,7 +160,7 @@ const LONGEST_CREATE: usize = 8;
 /// `XGROUP SETID key group id ENTRIESREAD n`.
 const LONGEST_SETID: usize = 7;
 
-/// Options may be repeated, but not beyond the length of each of them once; Redis notices after the key and the group.
+/// Refuses a request longer than one with each option given once. As in Redis, this is checked after the key and the group.
 fn limit_repetition(args: Args<'_>, longest: usize) -> Result<(), ErrorReply> {
     if args.len() > longest {
         return Err(bad_subcommand(args.at(1), "XGROUP"));

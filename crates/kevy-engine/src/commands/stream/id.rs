@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn new_entries_may_leave_the_number_open() {
+    fn a_new_id_may_use_a_star_for_the_whole_id_or_the_sequence() {
         assert_eq!(parse_new(b"*"), Ok(NewId::Auto));
         assert_eq!(parse_new(b"5-*"), Ok(NewId::AutoSeq(5)));
         assert_eq!(

@@ -125,7 +125,7 @@ fn groups(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Three pairs of a group's map: how far it has come.
+/// Replies with the three fields that describe a group's progress.
 fn reply_progress(reply: &mut Encoder<'_>, group: &Group, entries: &Entries) {
     reply.bulk(b"last-delivered-id");
     reply_id(reply, group.last_id);
@@ -175,7 +175,7 @@ fn full_option(args: Args<'_>) -> Result<Option<usize>, ErrorReply> {
     Ok(Some(super::limit(count)))
 }
 
-/// Seven pairs: what is known without looking at entries.
+/// Replies with the seven fields that need no access to entries.
 fn reply_head(reply: &mut Encoder<'_>, entries: &Entries) {
     reply.bulk(b"length");
     reply.integer(entries.len() as i64);

@@ -132,7 +132,7 @@ impl<'a> Read<'a> {
         self.args.at(self.keys_at + index)
     }
 
-    /// The id that a stream is read after: for what the group did not see yet, the highest one.
+    /// The id after which a stream is read. `>` is represented by the highest id.
     pub(super) fn after(&self, cx: &mut Context<'_>, index: usize) -> Result<StreamId, ErrorReply> {
         let key = self.key(index);
         let stream = cx.keyspace.collection::<Stream>(key, cx.now, cx.effects)?;

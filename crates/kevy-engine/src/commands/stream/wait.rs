@@ -21,8 +21,8 @@ fn parse(args: Args<'_>) -> Option<Read<'_>> {
 }
 
 impl Read<'_> {
-    /// Nothing was found: if the reader wants to wait, says for what. Where it said `$` it waits for what comes after the
-    /// entry that is the last one now: one added between two runs is not missed.
+    /// Sets up the wait of a blocking read that found nothing. `$` is replaced by the current last id, so that no entry
+    /// added before the retry is missed.
     pub(super) fn wait(&self, cx: &mut Context<'_>) {
         let Some(block_ms) = self.block_ms else {
             return;
@@ -80,8 +80,8 @@ pub(crate) fn awaited_group(args: Args<'_>) -> Option<(&[u8], Option<i64>)> {
     Some((group.name, group.min_idle_ms))
 }
 
-/// Whether a reader of a group has anything to say now that `entry` is at one of its keys: entries that the group was not given, or
-/// that were delivered by `claims_by_ms`, or that there is no such group.
+/// Whether a blocked group reader would get a reply from `entry`: undelivered entries, entries delivered by
+/// `claims_by_ms`, or an error for a missing group.
 pub(crate) fn group_has_news(
     entry: Option<&Entry>,
     name: &[u8],
@@ -183,7 +183,7 @@ mod tests {
     const NOTHING: &str = "*-1\r\n";
 
     #[test]
-    fn a_reader_of_the_end_gets_what_comes_after_it() {
+    fn a_blocked_xread_from_the_last_id_gets_only_later_entries() {
         let mut host = Host::default();
         host.line("XADD s 5 a b");
         let (reply, wait) = host.line("XREAD BLOCK 100 COUNT 1 STREAMS s t $ $");

@@ -140,7 +140,7 @@ fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8]) {
     ctx.keyspace.note_event(EventClasses::STRING, "set", key);
 }
 
-/// When `SET` sets.
+/// The condition under which `SET` writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -250,7 +250,7 @@ fn store_until(
     if let Expiry::At(deadline) = expiry
         && is_past(deadline, now, mode)
     {
-        // Set, and expired at once.
+        // The key counts as set and then expired at once.
         access.note_event(EventClasses::STRING, "set");
         access.note_event(EventClasses::GENERIC, "expire");
         if access.remove() {

@@ -11,7 +11,7 @@ use crate::value::capture::Piece;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// A record that is begun.
+/// The RDB record of a large value that is partly written.
 #[derive(Debug)]
 pub(super) struct Large {
     pieces: Pieces,
@@ -70,7 +70,7 @@ impl Large {
 }
 
 impl Walk {
-    /// Hands out a piece of the first large value. The backlog goes before its first piece.
+    /// Hands out a piece of the first large value. Buffered records are sent before its first piece.
     pub(super) fn advance_large(
         &mut self,
         keyspace: &mut Keyspace,
@@ -129,8 +129,8 @@ impl Keyspace {
         records.into_iter().for_each(|large| large.finish(entry));
     }
 
-    /// Keeps a removed entry that is not written to its end, and gives any other back. Only one reader can keep it, and a
-    /// snapshot goes first: the others write the rest now.
+    /// Keeps a removed entry that a dump has not finished, and returns any other. Only one reader can own it,
+    /// preferably a snapshot, so the others write its rest now.
     #[cold]
     pub(in crate::keyspace) fn adopt_for_dumps(&mut self, mut entry: Entry) -> Option<Entry> {
         let is_free = (self.snapshot.as_ref()).is_none_or(|of| !of.needs(entry.key()));

@@ -25,7 +25,7 @@ pub(super) enum Part {
     All(&'static [Part]),
     /// An array: its number of elements, 0 or 1 and a cursor, and the elements, each behind its index.
     Array,
-    /// A number, and the parts at this place.
+    /// A number that selects which of these part lists follows.
     OneOf(&'static [&'static [Part]]),
 }
 
@@ -98,13 +98,13 @@ const MODULE_DATA: [&[Part]; 5] = [&[Number], &[Number], &[Bytes(4)], &[Bytes(8)
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
-/// How far a record's end was looked for.
+/// The progress of the search for a record's end.
 #[derive(Clone, Debug)]
 pub(super) struct Extent {
     frames: Vec<Frame>,
     /// Bytes of the record that are accounted for; they may not have arrived yet.
     passed: u64,
-    /// Whether something announced no elements where only a stream may: see [`Extent::has_no_elements`].
+    /// The element count of the record's first list: see [`Extent::has_no_elements`].
     first_count: Option<u64>,
 }
 
@@ -218,7 +218,7 @@ impl Extent {
         Ok(true)
     }
 
-    /// Goes into `frame` and comes back to the same part.
+    /// Descends into `frame`, and returns to the current part afterwards.
     fn enter(&mut self, length: u64, frame: Frame) -> bool {
         self.passed = self.passed.saturating_add(length);
         self.frames.push(frame);
@@ -284,7 +284,7 @@ fn packed(bytes: &[u8]) -> Result<Option<u64>, Malformed> {
     Ok(second.map(|(_, second)| count.saturating_add(1 + first + second)))
 }
 
-/// How many bytes a double as text takes that begins where `bytes`, which are some, begin.
+/// The length of the textual double at the start of `bytes`, which must not be empty.
 fn double_text(bytes: &[u8]) -> u64 {
     match bytes.first() {
         Some(&length @ 0..=252) => 1 + u64::from(length),

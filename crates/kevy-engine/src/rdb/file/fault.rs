@@ -134,7 +134,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn a_fault_says_where_and_what() {
+    fn an_error_reports_its_position_and_cause() {
         let fault = Fault {
             offset: 12,
             key: Some(b"a\nb".to_vec()),
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_has_a_name() {
+    fn a_module_id_decodes_to_its_name() {
         // "test-type" and version 7, as redis/modules-api-ref draws it.
         let name = b"test-type".iter().fold(0, |id, byte| {
             let place = ModuleId::CHARACTERS.iter().position(|c| c == byte);

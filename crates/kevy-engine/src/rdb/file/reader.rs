@@ -58,12 +58,12 @@ enum Stage {
     Ended,
 }
 
-/// A record by what it is for.
+/// The kind of a record.
 #[derive(Clone, Copy, Debug)]
 enum Record {
-    /// About the next key.
+    /// An attribute of the next key.
     Attribute(Attribute),
-    /// About no key.
+    /// A record that concerns no key.
     Plain(Plain),
     Key(Kind),
     /// A key and the number of the module that wrote its value; the rest is not looked for.
@@ -165,7 +165,7 @@ impl FileReader {
         &self.buffer[self.start..]
     }
 
-    /// The next thing in the file. After an error the same error comes again, or any other.
+    /// Reads the next item of the file. After an error, further calls may return the same error or another.
     ///
     /// # Errors
     /// The file cannot be read on.
@@ -215,7 +215,7 @@ impl FileReader {
         Ok(Step::Item(Item::Version(version)))
     }
 
-    /// What begins with the byte `first`.
+    /// Identifies the record that begins with the byte `first`.
     fn begin(&self, first: u8) -> Result<(Record, Extent), Fault> {
         const KEY: &[Part] = &[Part::Text];
         let (record, parts): (Record, &'static [Part]) = match first {
@@ -362,7 +362,7 @@ impl FileReader {
         })
     }
 
-    /// The end, of `length` bytes.
+    /// Reads the end-of-file record, which has `length` bytes.
     fn last(&mut self, length: usize) -> Result<Item<'_>, Fault> {
         let mut digest = self.digest;
         digest.update(&self.buffer[..=self.start]);
@@ -426,9 +426,9 @@ impl FileReader {
     }
 }
 
-/// Whether what `reader` reads is a key, and a value in one string that packs no elements.
+/// Whether `reader` holds a key whose packed value has no elements.
 fn is_vacant(kind: Kind, mut reader: Reader<'_>) -> bool {
-    /// Bytes of an empty ziplist, the longest of them.
+    /// The size of an empty ziplist, the largest of the empty packed encodings.
     const MOST_BYTES: usize = 11;
     let packed = reader.string().and_then(|_| reader.string());
     let Some(packed) = packed.filter(|packed| packed.len() <= MOST_BYTES) else {

@@ -1,4 +1,4 @@
-//! Files that come back, in pieces of any size, and files that are damaged.
+//! Tests of file round trips, split input and damaged files.
 
 use super::super::tests::{NOW, examples, line, shown};
 use super::super::{Decoded, Kind, payload};
@@ -324,7 +324,7 @@ fn an_announced_length_allocates_nothing() {
 }
 
 #[test]
-fn every_cut_and_every_changed_byte_is_noticed() {
+fn any_truncation_or_changed_byte_is_detected() {
     let mut keyspace = Keyspace::new(1);
     for command in [
         "RPUSH l a 1",
@@ -364,12 +364,12 @@ proptest! {
     }
 
     #[test]
-    fn changed_files_are_read_alike_however_they_are_cut(
+    fn corrupted_files_give_the_same_result_however_the_input_is_split(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         piece in 1..5000_usize,
     ) {
         let mut bytes = written(&filled(), FileVersion::Redis7_4);
-        // No checksum: what is wrong is to be found in the records, or not at all.
+        // The checksum is disabled, so that only the parsing of records can detect the damage.
         let end = bytes.len() - 8;
         bytes[end..].copy_from_slice(&[0; 8]);
         for (at, byte) in changes {

@@ -117,7 +117,7 @@ impl FileWriter {
         put_length(&mut self.out, with_deadline);
     }
 
-    /// Writes a key. Fields of hashes whose time has come at `fields_now_ms` are left out; says whether anything is left.
+    /// Writes a key. Fields of hashes that have expired at `fields_now_ms` are left out; says whether anything is left.
     ///
     /// # Errors
     /// The key cannot be written in the file's version; nothing of it was.

@@ -29,13 +29,13 @@ pub struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// Whether its time has come: strictly after its deadline, as in Redis.
+    /// Whether the field has expired. As in Redis, that is strictly after its deadline.
     #[inline]
     pub fn is_due(&self, now_ms: i64) -> bool {
         self.deadline.is_some_and(|deadline| now_ms > deadline)
     }
 
-    /// The one byte that says both lengths, if one can.
+    /// The single header byte that encodes the name and value lengths, if both are short enough.
     #[inline]
     fn short_head(self) -> Option<u8> {
         let (name, value) = (self.name.len(), self.value.len());

@@ -40,7 +40,7 @@ impl Large {
         self.table.len()
     }
 
-    /// Number of fields whose time has come but that were not yet removed.
+    /// Number of fields that have expired but that were not yet removed.
     pub(super) fn due_len(&self, now_ms: i64) -> usize {
         self.deadlines
             .due(now_ms)
@@ -109,7 +109,7 @@ impl Large {
         true
     }
 
-    /// Removes up to `budget` fields whose time has come, the earliest first; returns their names.
+    /// Removes up to `budget` fields that have expired, the earliest first; returns their names.
     pub(super) fn remove_due(&mut self, now_ms: i64, budget: usize) -> Vec<Vec<u8>> {
         let mut names = Vec::new();
         while names.len() < budget

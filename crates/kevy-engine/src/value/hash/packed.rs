@@ -15,7 +15,7 @@ use core::ops::Range;
 
 /// Flag: a field has a deadline.
 const HAS_DEADLINES: usize = 1;
-/// Flag: Redis would have made it a table.
+/// Flag: the hash has exceeded Redis's listpack limits, so it reports the `hashtable` encoding.
 const IS_OUTGROWN: usize = 2;
 const FLAG_BITS: u32 = 2;
 
@@ -113,7 +113,7 @@ impl Packed {
         found
     }
 
-    /// Removes up to `budget` fields whose time has come; returns their names.
+    /// Removes up to `budget` fields that have expired; returns their names.
     pub(super) fn remove_due(&mut self, now_ms: i64, budget: usize) -> Vec<Vec<u8>> {
         if !self.has_deadlines() {
             return Vec::new();
@@ -184,6 +184,7 @@ impl Packed {
         }
         bytes.extend_from_slice(after);
         self.0 = bytes.into();
+        // The removed field may have been the last one with a deadline.
         if may_lose_deadlines && self.iter().all(|field| field.deadline.is_none()) {
             self.0[0] &= !(HAS_DEADLINES as u8);
         }

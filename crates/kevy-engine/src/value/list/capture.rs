@@ -7,7 +7,7 @@ use crate::value::emit_in_batches;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Range;
 
-/// In place of the number of a piece that the capture does not need: it is new, saved or written.
+/// Marks a piece that the capture does not need, because it is new, already saved or already written.
 const UNNEEDED: u32 = u32::MAX;
 
 /// Follows every change of a list's pieces.
@@ -19,7 +19,7 @@ pub(super) struct ListCapture {
     passed: usize,
     /// Pieces that were changed or removed before they were written, as they were.
     saved: BTreeMap<u32, Packed>,
-    /// The numbers of those that are not written.
+    /// The original numbers of the pieces that are not written yet.
     left: Range<u32>,
 }
 
@@ -85,7 +85,7 @@ impl ListCapture {
         self.left.is_empty()
     }
 
-    /// Where the first piece that is still needed is now.
+    /// Finds the current index of the first piece that the capture still needs.
     fn pass(&mut self, origin: u32) -> usize {
         while self.origins[self.passed] != origin {
             self.passed += 1;

@@ -76,7 +76,7 @@ impl Chunks {
         self.piece_bytes + self.pieces.capacity() * size_of::<Packed>()
     }
 
-    /// Moves its allocations, with a part for each run of pieces.
+    /// Moves the list's allocations off sparse pages, a run of pieces at a time.
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         const PART_PIECES: usize = 64;
         if self.pieces.len() <= PART_PIECES && mover.wants(self.pieces.as_slices().0) {
@@ -166,6 +166,7 @@ impl Chunks {
             return;
         }
         let (mut number, mut index) = self.locate(range.start);
+        // Only the first and the last piece can be removed in part. Those in `whole` are dropped together at the end.
         let mut whole = number..number;
         while left > 0 {
             let here = (self.pieces[number].len() - index).min(left);
@@ -196,7 +197,7 @@ impl Chunks {
                 End::Left => step,
                 End::Right => pieces - 1 - step,
             };
-            // A capture copies every piece that is changed.
+            // Skip a piece without a match, because a capture would copy it as soon as it is opened for a change.
             if self.is_captured() && !self.pieces[number].iter().any(|e| e == element) {
                 continue;
             }
@@ -235,6 +236,7 @@ impl Chunks {
         }
         let after = self.change(number, |piece| piece.split_off(index + 1));
         let alone = self.change(number, |piece| piece.split_off(index));
+        // Both are inserted at the same index, so `alone` ends up before `after`.
         for piece in [after, alone] {
             if !piece.is_empty() {
                 self.add(number + 1, piece);

@@ -225,8 +225,8 @@ impl Packed {
         self.bytes.truncate(self.bytes.len() - freed);
     }
 
-    /// Makes the first `freed` bytes of the data room in front. The room is never larger than the data, so that closing
-    /// it costs no more than what made it.
+    /// Turns the first `freed` bytes into spare room in front. That room never exceeds the data, so the cost of
+    /// compacting is amortized.
     fn skip_front(&mut self, freed: usize) {
         let start = self.start as usize + freed;
         if let (Ok(small), true) = (u32::try_from(start), start <= self.bytes.len() / 2) {
@@ -261,7 +261,7 @@ impl Packed {
             return true;
         }
         let length = self.data().len();
-        // Unused room behind shows that elements leave there, as in a queue. The spare eighth keeps its copies rare.
+        // Spare room at the back suggests that the list is used as a queue. Keeping up to an eighth makes copies rare.
         let spare = (self.bytes.capacity() - self.bytes.len()).min(length / 8);
         let Ok(start) = u32::try_from(allocated(length + room + spare) - length) else {
             return false;
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_elements_go_from_either_side() {
+    fn matching_elements_are_removed_from_either_end() {
         let mut numbers = packed(&[b"a", b"b", b"a", b"c", b"a"]);
         assert_eq!(numbers.remove_equal(b"a", 1, 1), 1);
         assert_eq!(listed(&numbers), [b"a", b"b", b"c", b"a"]);

@@ -1,4 +1,4 @@
-//! The list against a deque that is obviously right, in all encodings and over their borders.
+//! Compares the list with a `VecDeque`, in all encodings and across their limits.
 
 use super::*;
 use alloc::collections::VecDeque;

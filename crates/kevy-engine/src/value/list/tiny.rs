@@ -21,6 +21,7 @@ pub(super) struct Tiny<'a>(pub(super) ShortBytes<'a>);
 impl<'a> Tiny<'a> {
     /// A list of `elements`, which must be few and short. `None` if [`Thin`] cannot hold their address.
     pub(super) fn of<T>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Thin<T>> {
+        // `width` is the common length of the elements, and becomes 0 as soon as two differ.
         let mut width = elements.clone().next().map_or(0, <[u8]>::len);
         let (mut count, mut framed_bytes) = (0, 0);
         for element in elements.clone() {

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wider_numbers_widen_all() {
+    fn a_wider_integer_widens_the_encoding_of_all_members() {
         let mut bytes = SmallBytes::default();
         for (number, length) in [
             (5, 3),

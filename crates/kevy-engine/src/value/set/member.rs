@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_their_digits() {
+    fn an_integer_member_reads_as_its_decimal_digits() {
         assert_eq!(&*Member::from(i64::MIN), b"-9223372036854775808");
         assert_eq!(&*Member::from(0), b"0");
         assert_eq!(&*Member::from(&b"text"[..]), b"text");

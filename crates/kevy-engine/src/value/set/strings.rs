@@ -27,7 +27,7 @@ pub(super) const MOST: usize = u16::MAX as usize;
 pub(super) struct Strings<'a> {
     count: u16,
     data: &'a [u8],
-    /// The length of all, and how many bytes of the data say it.
+    /// If all strings have the same length: that length, and the size of its encoding.
     one_length: Option<(usize, usize)>,
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn one_length_is_stored_once() {
+    fn strings_of_equal_length_share_one_length_prefix() {
         let mut bytes = SmallBytes::default();
         for string in [b"aa", b"bb", b"cc"] {
             push(&mut bytes, string);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_come_and_go() {
+    fn strings_can_be_added_and_removed() {
         let mut bytes = SmallBytes::default();
         let long = vec![b'x'; 300];
         for string in [&b""[..], b"a", &long, b"b"] {

@@ -1,4 +1,4 @@
-//! The set against an ordered set that is obviously right, in all forms and over their borders.
+//! Compares the set with a simple ordered set, in all encodings and across their limits.
 
 use super::*;
 use alloc::collections::BTreeSet;
@@ -165,6 +165,6 @@ fn encodings_change_at_the_limits_of_redis() {
 }
 
 #[test]
-fn a_set_takes_two_words() {
+fn a_set_takes_two_machine_words() {
     assert_eq!(size_of::<Set>(), 16);
 }

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_counted_when_nobody_wants_effects() {
+    fn changes_are_counted_even_with_effects_off() {
         let mut effects = Effects::off();
         emit_additions(
             b"k",

@@ -42,7 +42,7 @@ impl SortedSetCapture {
         }
     }
 
-    /// The score of `member` changes from `old` to `new`; `None` is that it is missing.
+    /// Call this before the score of `member` changes from `old` to `new`. `None` stands for an absent member.
     #[cold]
     pub(super) fn preserve(&mut self, member: &[u8], old: Option<f64>, new: Option<f64>) {
         if let Some(score) = old

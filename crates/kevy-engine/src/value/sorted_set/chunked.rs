@@ -37,7 +37,7 @@ impl<T> Chunked<T> {
         (full + last) * size_of::<T>() + self.pieces.capacity() * size_of::<Vec<T>>()
     }
 
-    /// Moves its allocations, with a part for each piece. `each` may move what an item points to.
+    /// Moves the allocations off sparse pages, one piece at a time. `each` may move what an item points to.
     pub(super) fn relocate(
         &mut self,
         mover: &mut Mover<'_>,

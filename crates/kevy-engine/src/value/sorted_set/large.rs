@@ -113,7 +113,8 @@ impl Large {
         self.rank(id);
     }
 
-    /// Gives a member the score that `decide` makes of its old one, `None` if it is missing; nothing if it says `None`.
+    /// Calls `decide` with the member's score, or with `None` if it is absent, and sets the score returned. If that is
+    /// `None`, nothing changes.
     pub(super) fn update(
         &mut self,
         member: &[u8],
@@ -152,7 +153,7 @@ impl Large {
             let order = order(&self.members, first.id);
             self.ranking.remove(left, &order, &mut ids);
         }
-        // High ids first: then no id that is still to go moves.
+        // Remove high ids first. A removal renumbers the last member, which then cannot be one that is still to be removed.
         ids.sort_unstable_by(|a, b| b.cmp(a));
         ids.into_iter().for_each(|id| self.forget(id));
     }

@@ -138,8 +138,7 @@ impl Members {
         id
     }
 
-    /// Takes out the member with this id, which exists. The last member, if it is another, gets its id: gives the id
-    /// that this one had.
+    /// Removes the member with this id. If another member was last, it takes over the id, and its old id is returned.
     pub(super) fn remove(&mut self, id: u32) -> Option<u32> {
         let last = self.slots.len() as u32 - 1;
         let next = self.slots[id as usize].next;
@@ -318,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stay_while_the_table_grows() {
+    fn a_scan_returns_every_remaining_member_while_the_table_grows() {
         let mut members = filled(0..1000);
         let mut new = 1000;
         let met = scan_all(&mut members, |members| {
@@ -331,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_meets_all_that_stay_while_the_table_shrinks() {
+    fn a_scan_returns_every_remaining_member_while_the_table_shrinks() {
         let mut members = filled(0..5000);
         let mut gone = 100;
         let met = scan_all(&mut members, |members| {

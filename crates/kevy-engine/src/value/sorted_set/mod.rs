@@ -49,7 +49,7 @@ impl Default for Form {
     }
 }
 
-/// How a scan goes on.
+/// The position at which a scan continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor(u32);
 
@@ -152,8 +152,8 @@ impl SortedSet {
         self.range(0..self.len(), false)
     }
 
-    /// Gives a member the score that `decide` makes of its old one, `None` if it is missing. `None` from `decide` leaves
-    /// everything as it is, and so does a score equal to the old one.
+    /// Calls `decide` with the member's score, or with `None` if it is absent, and sets the score returned. Nothing
+    /// changes if that is `None` or equals the old score.
     pub fn update(
         &mut self,
         member: &[u8],
@@ -173,6 +173,7 @@ impl SortedSet {
                 if old.is_some() || !is_outgrown {
                     packed.set(member, new);
                 } else if stays_compact(len, packed.len_bytes() + member.len(), most_len) {
+                    // The set exceeds Redis's limits and reports the large encoding, but is small enough to stay packed.
                     packed.set(member, new);
                     *packed = core::mem::take(packed).outgrown_if(true);
                 } else {
@@ -456,7 +457,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_sorted_set_is_a_sorted_list(steps in proptest::collection::vec(step(), 0..300)) {
+        fn a_sorted_set_behaves_like_a_sorted_list(steps in proptest::collection::vec(step(), 0..300)) {
             let (mut set, mut model) = (SortedSet::default(), BTreeMap::new());
             for step in steps {
                 apply(&mut set, &mut model, step);
@@ -486,7 +487,7 @@ mod tests {
         }
 
         #[test]
-        fn accumulated_members_are_ranked(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
+        fn an_accumulator_builds_the_same_set_as_single_updates(members in proptest::collection::vec((member(), any::<i8>()), 0..60)) {
             let (mut all, mut set) = (Accumulator::new(&limits()), SortedSet::default());
             for (member, score) in &members {
                 let score = f64::from(*score);
@@ -500,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_grows_large_at_the_limits() {
+    fn a_set_switches_to_the_large_encoding_at_the_limits() {
         let mut set = SortedSet::default();
         (0..20_u8).for_each(|number| set.set(&[number], 1.0, &limits()));
         assert_eq!(set.encoding(), Encoding::Listpack);

@@ -42,9 +42,9 @@ enum Column {
     Same,
     /// Four bits each, the lower half of a byte first.
     Nibbles,
-    /// So many bytes each (1, 2 or 4), little endian.
+    /// Each score's offset from the base takes this many bytes (1, 2 or 4), little endian.
     Bytes(u8),
-    /// With the members, packed.
+    /// Each score is packed separately, next to its member.
     Each,
 }
 
@@ -71,7 +71,7 @@ impl Column {
         }
     }
 
-    /// The narrowest that holds `widest` above the base.
+    /// The narrowest column that can store an offset of `widest` from the base score.
     fn for_widest(widest: u32) -> Self {
         match widest {
             0 => Self::Same,
@@ -91,7 +91,7 @@ impl Column {
         }
     }
 
-    /// What element `index` has above the base.
+    /// The offset of element `index` from the base score.
     fn get(self, column: &[u8], index: usize) -> u32 {
         match self {
             Self::Same | Self::Each => 0,
@@ -105,7 +105,7 @@ impl Column {
         }
     }
 
-    /// Appends what one element has above the base, the `index`th.
+    /// Appends the offset of element `index` from the base score.
     fn push(self, bytes: &mut Vec<u8>, index: usize, above: u32) {
         match self {
             Self::Same | Self::Each => {}
@@ -122,7 +122,7 @@ impl Column {
     }
 }
 
-/// What `score` is above `base`, if a column can say it and gives exactly `score` back.
+/// The offset of `score` from `base`, if a column can store it without loss.
 fn above(base: f64, score: f64) -> Option<u32> {
     let above = (score - base) as u32;
     (sum(base, above).to_bits() == score.to_bits()).then_some(above)
@@ -223,7 +223,7 @@ impl Packed {
 struct Plan {
     column: Column,
     base: f64,
-    /// The length of every member, if it is one.
+    /// The common length of the members, if they all have the same.
     length: Option<usize>,
 }
 
@@ -300,7 +300,7 @@ fn column(elements: &[(&[u8], f64)], base: f64) -> Column {
         }
     }
     let column = Column::for_widest(widest);
-    // A byte or less is never more than a packed score.
+    // A column of at most one byte per score is never larger than scores packed separately.
     let is_wide = matches!(column, Column::Bytes(2 | 4));
     let base = PackedScore::new(base).as_bytes().len();
     if is_wide && packed_bytes(elements) < column.len_bytes(elements.len()) + base {
@@ -402,7 +402,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Packs these scores under members of these lengths, and holds what comes back against them.
+    /// Packs these scores with members of these lengths, and checks that they read back unchanged.
     fn packed(elements: &[(Vec<u8>, f64)]) -> Packed {
         let borrowed: Vec<(&[u8], f64)> = elements.iter().map(|(m, s)| (&m[..], *s)).collect();
         let packed = Packed::from_ordered(&borrowed);
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn close_scores_and_equal_lengths_take_little() {
+    fn close_scores_and_equal_member_lengths_are_stored_compactly() {
         for (scores, beside_members) in [
             (&[0.0, 0.0, 0.0][..], 3),
             (&[7.0, 7.0, 7.0], 4),
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_set_takes_nothing() {
+    fn an_empty_set_takes_no_bytes() {
         let mut packed = Packed::default();
         assert_eq!((packed.len(), packed.iter().count()), (0, 0));
         packed.set(b"a", 1.0);

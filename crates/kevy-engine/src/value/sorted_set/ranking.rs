@@ -93,8 +93,7 @@ impl Ranking {
         self.root = Node::Inner(Box::new(Inner { children }));
     }
 
-    /// Takes out the element that is equal by `order`, and those after it in its leaf as long as they are fewer than
-    /// `count` together; appends their ids to `ids`.
+    /// Removes up to `count` elements from one leaf, starting with the one that `order` finds, and appends their ids to `ids`.
     pub(super) fn remove(
         &mut self,
         count: usize,
@@ -208,7 +207,7 @@ pub(super) struct Elements<'a> {
     ranks: Range<usize>,
     /// The leaf of the next element from the front, and where in it.
     front: (&'a Leaf, usize),
-    /// The same from the back, one further; found when it is first wanted.
+    /// The leaf and the index just past the next element from the back. It is looked up on first use.
     back: Option<(&'a Leaf, usize)>,
 }
 
@@ -249,7 +248,7 @@ impl DoubleEndedIterator for Elements<'_> {
 impl ExactSizeIterator for Elements<'_> {}
 
 impl Node {
-    /// Moves its allocations, with a part for each node that has leaves.
+    /// Moves the tree's allocations off sparse pages, one parent of leaves at a time.
     fn relocate(&mut self, mover: &mut Mover<'_>) {
         let inner = match self {
             Self::Leaf(leaf) => return mover.move_box(leaf),
@@ -483,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_of_a_walk_meet() {
+    fn iterating_from_both_ends_yields_each_element_once() {
         let mut ranking = Ranking::new();
         ranking.fill((0..300).map(element));
         let mut walk = ranking.range(10..290);

@@ -10,7 +10,7 @@
 
 use core::cmp::Ordering;
 
-/// Integers below it are their own tag.
+/// A non-negative integer below this is stored as just its tag byte.
 const SMALL_BELOW: u8 = 192;
 /// The tag before a whole double.
 const WHOLE: u8 = 255;
@@ -56,13 +56,13 @@ impl PackedScore {
         &self.bytes[..self.length]
     }
 
-    /// As an integer over `unit`, if that gives exactly `score` back.
+    /// Encodes `score` as an integer divided by `unit`, if that is exact.
     fn scaled(score: f64, scale: usize, unit: f64) -> Option<Self> {
         let product = score * unit;
         if !(-MAX_EXACT..=MAX_EXACT).contains(&product) {
             return None;
         }
-        // Half away from zero: the cast then cuts the rest.
+        // Round half away from zero, since the cast truncates.
         let integer = (product + if product < 0.0 { -0.5 } else { 0.5 }) as i64;
         if (integer as f64 / unit).to_bits() != score.to_bits() {
             return None;
@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_score_comes_back(bits: u64) {
+        fn every_score_round_trips(bits: u64) {
             let score = f64::from_bits(bits);
             prop_assume!(!score.is_nan() && score != 0.0);
             prop_assert_eq!(round_trip(score).to_bits(), bits);

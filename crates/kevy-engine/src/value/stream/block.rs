@@ -177,7 +177,7 @@ impl Block {
 
     /// Marks the entry at `entry.place` as deleted.
     pub(super) fn delete(&mut self, place: usize) {
-        // Flags are small enough to be their own element's only byte before its length.
+        // The flags are a small integer that the listpack stores in one byte, so they can be changed in place.
         if let Some(flags) = self.bytes.get_mut(place) {
             *flags |= DELETED as u8;
             self.live -= 1;

@@ -17,7 +17,8 @@ use core::ops::RangeBounds;
 pub(super) struct StreamCapture {
     /// The blocks that are not written.
     left: (Bound<StreamId>, Bound<StreamId>),
-    /// Those of them that were changed or removed, as they were; `None` for one that is younger than the capture.
+    /// The original contents of unwritten blocks that were changed or removed. `None` marks a block created after the
+    /// capture began.
     saved: BTreeMap<StreamId, Option<Block>>,
     pub(super) groups: PendingCapture,
     stage: Stage,

@@ -17,7 +17,7 @@ const LARGEST_BLOCK_BYTES: usize = 1 << 30;
 /// The entries of a stream.
 #[derive(Clone, Debug, Default)]
 pub struct Entries {
-    /// By the id of the first entry that a block had.
+    /// The blocks, keyed by the id of each block's original first entry.
     pub(super) blocks: SortedMap<StreamId, Block>,
     /// Live entries.
     length: u64,
@@ -186,7 +186,7 @@ impl Entries {
         }
     }
 
-    /// Takes back that deletions have raised the highest deleted id.
+    /// Resets the highest deleted id after deletions that must not raise it.
     pub(crate) fn restore_max_deleted_id(&mut self, id: StreamId) {
         self.max_deleted_id = id;
     }
@@ -243,7 +243,7 @@ impl Entries {
         before - self.length
     }
 
-    /// The entries up to `last` that a trim removes which looks at each, and passes over those that `must_stay`.
+    /// The ids up to `last` that `trim` removes when it checks each entry and skips those that `must_stay`.
     pub(crate) fn trimmable(
         &self,
         trim: Trim,

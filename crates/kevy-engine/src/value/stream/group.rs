@@ -16,7 +16,7 @@ pub struct Group {
     pub entries_read: Option<i64>,
     /// Entries delivered and not acknowledged. Invariant: each is pending for exactly the consumer it names.
     pending: SortedMap<StreamId, Pending>,
-    /// By number; `None` where one was removed. Invariant: the last is not `None`.
+    /// The consumers by number, with `None` for removed ones. Invariant: the last is not `None`.
     consumers: Vec<Option<Consumer>>,
     /// Invariant: `consumers` has no `None` before this place.
     first_free: usize,
@@ -121,7 +121,7 @@ impl Group {
         self.consumers.get(number.0 as usize)?.as_ref()
     }
 
-    /// The consumer that asks for something now, created if it is new; says whether it is.
+    /// Finds or creates a consumer, and updates its seen time. Also returns whether it was created.
     pub fn see(&mut self, name: &[u8], now_ms: i64) -> (ConsumerNumber, bool) {
         if let Some(number) = self.find(name) {
             if let Some(consumer) = self.slot(number) {

@@ -51,7 +51,7 @@ impl PendingCapture {
         }
     }
 
-    /// A change of the group `name` has replaced these.
+    /// Saves the pending entries that a change of the group `name` has replaced.
     pub(super) fn preserve(&mut self, name: &[u8], replaced: &[(StreamId, Option<Pending>)]) {
         if let Some(capture) = self.live(name) {
             capture.preserve(replaced.iter().copied());
@@ -66,7 +66,8 @@ impl PendingCapture {
         }
     }
 
-    /// The first walk: looks at about `count` more, and emits those whose entry did not exist. Says whether that was all.
+    /// The first pass: checks about `count` more pending ids, and emits those whose stream entry was deleted. Returns
+    /// whether the pass is complete.
     pub(super) fn emit_gone(
         &mut self,
         (groups, key): (&Groups, &[u8]),

@@ -32,7 +32,7 @@ fn shared_bytes(a: &[u8; DEPTH], b: &[u8; DEPTH]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// At which depths other keys leave the way of `key`: a bit each.
+/// A bit for each depth at which another key branches off the path of `key`.
 fn branches_of<V>(key: StreamId, keys: &SortedMap<StreamId, V>) -> u32 {
     let bytes = key.to_be_bytes();
     let mut branches = 0;

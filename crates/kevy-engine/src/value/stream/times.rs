@@ -64,7 +64,7 @@ impl Keyspace {
     }
 }
 
-/// Eight bytes for each consumer, unless a reader would assume the right times anyway.
+/// Encodes each consumer's active time in eight bytes, unless a reader would infer the right times anyway.
 #[inline]
 pub(crate) fn active_times(entry: &Entry) -> Option<Vec<u8>> {
     let is_assumed = |of: &Consumer| of.active_ms == (of.pending_len() > 0).then_some(of.seen_ms);

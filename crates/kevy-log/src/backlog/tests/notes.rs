@@ -84,7 +84,7 @@ fn positions_survive_snapshots_and_starts_without_writes() {
 }
 
 #[test]
-fn a_note_without_its_entry_does_not_cover_a_write_of_the_next_run() {
+fn a_note_whose_entry_was_lost_is_not_attached_to_a_write_after_the_restart() {
     let mut node = Node::member();
     node.write_record(1);
     node.note(&Note::Records(vec![record(2)]));
@@ -98,7 +98,7 @@ fn a_note_without_its_entry_does_not_cover_a_write_of_the_next_run() {
 }
 
 #[test]
-fn replaced_keys_have_no_position_once_their_snapshot_counts() {
+fn forgotten_scope_positions_stay_on_disk_until_the_next_snapshot() {
     let mut node = Node::member();
     node.write_record(1);
     node.journal.forget_copies();

@@ -278,7 +278,7 @@ impl<'a> Decoder<'a> {
         if matches!(token.0, Token::ObjectEnd) {
             return stack.push(Value::Table);
         }
-        // Room for more would change the order of the keys.
+        // Preallocating more fields would change the iteration order of the keys.
         let table = stack.push_table(0, 1)?;
         loop {
             if !matches!(token.0, Token::String(_) | Token::Unescaped) {
@@ -355,7 +355,7 @@ fn decimal(text: &[u8], allow_invalid: bool) -> Option<(f64, usize)> {
     Some(signed((text.parse().ok()?, length)))
 }
 
-/// Infinity and what is no number, by their names.
+/// Parses the names of infinity and NaN.
 fn no_number(text: &[u8]) -> Option<(f64, usize)> {
     for (name, number) in [
         ("infinity", f64::INFINITY),

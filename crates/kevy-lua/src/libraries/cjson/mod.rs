@@ -61,7 +61,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// As the table of an instance of `cjson.new` holds them.
+    /// Encodes the options as the numbers that a `cjson.new` instance stores.
     fn to_numbers(self) -> [usize; 10] {
         [
             self.convert_sparse.into(),
@@ -96,7 +96,7 @@ impl Options {
         }
     }
 
-    /// Those of the running function, and the slot of their table unless they are the run's own.
+    /// Loads the options of the running function. For a `cjson.new` instance it also returns the slot of their table.
     fn load(stack: &mut Stack<'_>, context: &Context<'_>) -> Result<(Self, Option<Slot>), Raised> {
         let table = stack.push_bound()?;
         if stack.get(table) != Value::Table {

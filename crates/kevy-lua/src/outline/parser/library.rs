@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_keys_are_not_declared() {
+    fn a_function_that_could_replace_its_keys_argument_is_not_confined() {
         for code in [
             "local function f(k) redis.call('get', k[1]) end local function g() f({'x'}) end",
             "local function f(KEYS) redis.call('get', KEYS[1]) f({'x'}) end",

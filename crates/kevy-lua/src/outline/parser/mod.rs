@@ -122,12 +122,12 @@ impl Value<'_> {
         }
     }
 
-    /// The value goes where the analysis does not follow it.
+    /// Handles a value that escapes to where the analysis cannot follow it.
     fn escape(self) -> Option<Self> {
         (!matches!(self, Self::KeyTable | Self::Dispatcher)).then_some(self)
     }
 
-    /// Adjusted to one value.
+    /// The value after Lua has truncated it to a single result.
     fn first(self) -> Self {
         match self {
             Self::AllKeys => Self::Key,
@@ -148,7 +148,7 @@ impl<'a> List<'a> {
 
 /// Statements.
 impl<'a> Parser<'a> {
-    /// Leaves their locals in scope.
+    /// Parses statements, and leaves their locals in scope.
     fn statements(&mut self) -> Option<()> {
         self.nested(|parser| {
             while !parser.is_at_block_end() {
@@ -288,7 +288,7 @@ impl<'a> Parser<'a> {
 
     fn function_statement(&mut self) -> Option<()> {
         let name = self.name()?;
-        // Even where only a field of the local is assigned: a table is no key anyway.
+        // The local counts as assigned even if only a field of it is, since a table is not a key anyway.
         let target = self.resolve(name)?;
         self.assign(target)?;
         while self.accept(".") {

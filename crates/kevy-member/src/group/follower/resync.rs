@@ -261,7 +261,7 @@ impl Resync {
                 large.transfer.emit_deadline(&mut effects);
                 large.is_complete = true;
             }
-            // The keys were reloaded. Whatever needed this one saved asks again.
+            // The keyspace was reloaded, so the partial value is cut from the file. It is saved again if that is still needed.
             TransferProgress::Lost => return self.cut(cx, large.offset),
         }
         large.add(&effects);
@@ -323,7 +323,7 @@ impl Resync {
                     continue;
                 }
             } else {
-                // The writer's walk has passed the key without finding it, so these effects begin with nothing.
+                // The key did not exist when the writer's walk passed it, so these effects must start from a missing key.
                 requests.for_each(|effect| {
                     if let Some(key) = Name::of_effect(effect).filter(|key| self.old.remove(key)) {
                         keys.delete(&key);

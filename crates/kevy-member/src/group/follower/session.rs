@@ -180,7 +180,7 @@ impl Session {
             Phase::Streaming => self.acknowledge(cx),
             Phase::Waiting | Phase::Installing(_) | Phase::Merging => {}
         }
-        // What has come from a writer that died is still worth applying.
+        // Frames that were received before the writer died are still applied.
         let is_drained = cx.links.peek(self.link).is_none() || !self.is_streaming();
         match cx.links.fault(self.link).filter(|_| is_drained) {
             Some(fault) => Err(End::Failed(format!(

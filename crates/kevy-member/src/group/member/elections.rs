@@ -9,7 +9,7 @@ use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
 use kevy_scope::{Effect, Posture, Report, ScopeIndex, View};
 
-/// The number by which users know a term. They count from 0.
+/// The term number that users see, which counts from 0.
 pub(super) fn shown(term: u64) -> Term {
     Term(term.saturating_sub(1))
 }
@@ -50,7 +50,7 @@ impl Member {
             while let Some(event) = cx.group.domain_mut(scope.index()).0.poll_event() {
                 take_event(cx, scope, event);
             }
-            // A winner that will not get to write makes way at once.
+            // An election winner that will not be able to write resigns at once.
             let domain = cx.domain(scope);
             if domain.leads()
                 && domain.duty() != Duty::Write

@@ -9,7 +9,7 @@ use kevy_proto::time::Instant;
 use kevy_scope::Exit;
 
 impl Member {
-    /// With a table of no prefixes: whether its host is to restart it without scopes now.
+    /// Once the table has no prefixes: whether the host should now restart the member without scopes.
     pub fn exit(&self, _now: Instant) -> Option<Exit> {
         let ([state], cx, peers) = (&self.scopes[..], &self.cx, self.cx.peers()) else {
             return None;
@@ -44,7 +44,7 @@ impl Member {
         let rank = |index, position| (position, peers.id(index) == set.writer, index);
         let may_leave = statuses.into_iter().any(|(index, status)| {
             let position = status.copies.only().and_then(|copy| copy.position);
-            // Once some have left, there may be no majority to open the scope again.
+            // Once some members have left scope mode, there may be no majority to reopen the scope.
             let is_due = if status.role == RoleName::Writer {
                 state.follower.is_streaming()
             } else {

@@ -231,8 +231,8 @@ impl Member {
         host.commit();
     }
 
-    /// Keeps a take-over from evicting. The keys of each former writer have fitted into `maxmemory`, and all were in memory here
-    /// already. So only the largest of these shares counts, beside whatever is added from now on.
+    /// Prevents evictions after a take-over. Each former writer's keys fitted into `maxmemory` and were already in
+    /// memory here, so only the largest such share counts, plus later additions.
     fn exempt_taken_keys(&self, host: &mut dyn Host) {
         let mut shares = BTreeMap::new();
         for (scope, term) in self

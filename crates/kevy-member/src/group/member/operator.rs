@@ -286,7 +286,7 @@ impl Member {
         let cx = &mut self.cx;
         let region = Regions::select(cx.domain(scope).regions().into_iter(), &stem);
         if cx.copy(scope).contents().get(&stem) == &Contents::Partial {
-            // The least position lets a winner fetch these keys.
+            // The keys get the lowest possible position, so that an election winner can fetch them.
             let position = Position {
                 branch: cx.rng.next_u64() | 1,
                 ..Position::default()

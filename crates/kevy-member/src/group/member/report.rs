@@ -199,7 +199,7 @@ impl Member {
         if scope.holder(cx) == cx.own() || !domain.local().wishes.follows {
             return None;
         }
-        // A rolling restart waits for this. What the member has stored before its restart may be out of date.
+        // A rolling restart waits for this state, so it must not rely on what the member stored before its restart.
         let has_caught_up = domain.caught_up_at().is_some() && domain.unsaved().is_none();
         Some(match copy.position() {
             _ if scope.follower.is_loading() => "loading",

@@ -213,7 +213,7 @@ impl Member {
     /// Adopts the stored state. Returns the ballots that are valid for this member.
     fn take_state(&mut self, mut state: State) -> Vec<Ballot> {
         let (cx, owner) = (&mut self.cx, state.node);
-        // A file without a size was being written at a crash. With a size it counts as complete.
+        // A file without a recorded size was being written at a crash. Giving it one marks it as complete.
         state
             .saved
             .iter_mut()
@@ -233,7 +233,8 @@ impl Member {
              Unless that is meant as a hand-back, check which volume each member has"
         );
         self.directory_of = Some(owner);
-        // The positions in the log hold whoever runs on it. But the votes and acknowledgements were another member's.
+        // The log's positions are valid for any member that runs on this directory, but the votes and acknowledgements
+        // were another member's.
         for ballot in &mut state.ballots {
             let stem = ballot.in_sync.stem().clone();
             let scope = self

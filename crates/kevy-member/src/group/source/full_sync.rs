@@ -39,7 +39,7 @@ pub(super) struct FullSync {
 /// The large values that the walk has passed and that are not sent.
 #[derive(Debug, Default)]
 struct LargeKeys {
-    /// More than one only if they have the same position in the walk.
+    /// The keys to send. There are several only if they share a position in the walk.
     keys: Vec<Name>,
     /// The transfer of the last of `keys`.
     transfer: Option<Transfer>,

@@ -19,7 +19,7 @@ pub(in crate::clients) type Broadcasts = BTreeMap<Bytes, Changes>;
 pub(in crate::clients) struct Changes {
     /// Each key with the connection that changed it, unless several did.
     keys: BTreeMap<Bytes, Option<ConnectionId>>,
-    /// The listeners as each store knew them. Stores learn of a listener one after the other.
+    /// The listeners as each store saw them. They can differ, because stores register a listener one after the other.
     listeners: Vec<Listeners>,
 }
 

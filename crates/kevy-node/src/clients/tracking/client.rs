@@ -38,13 +38,13 @@ pub(crate) struct Tracking {
     pub(crate) is_broken: bool,
     /// The client does not hear of its own changes.
     pub(crate) no_loop: bool,
-    /// `CLIENT CACHING` was said about the next request.
+    /// `CLIENT CACHING` applies to the next request.
     pub(crate) caching: bool,
     /// The prefixes of `BCAST` mode.
     pub(crate) prefixes: BTreeSet<Bytes>,
     /// A transaction of the client is running. Its reply must precede the invalidations.
     pub(crate) is_reading: bool,
-    /// What waits for that reply: keys, or `None` for all keys. At most [`HELD_INVALIDATIONS`].
+    /// Invalidations held until the transaction's reply: keys, or `None` for all keys. At most [`HELD_INVALIDATIONS`].
     pub(crate) held: Vec<Option<Vec<Bytes>>>,
 }
 

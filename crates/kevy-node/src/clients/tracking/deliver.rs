@@ -127,7 +127,7 @@ impl Clients {
         self.report_broken(from);
     }
 
-    /// Tells a client, if it is still there, that nobody is at the other end of its redirection.
+    /// Tells a client, if it is still connected, that its `REDIRECT` target has disconnected.
     pub(super) fn report_broken(&mut self, from: ConnectionId) {
         let broken = Invalidation::RedirectionBroken(from);
         self.mail(Address::Connection(from), Mail::Invalidation(broken));

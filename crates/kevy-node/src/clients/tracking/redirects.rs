@@ -1,5 +1,5 @@
-//! Which clients let another connection be told in their place. The writer mails such an invalidation straight to that
-//! connection, so it arrives in the order of the writes.
+//! The `REDIRECT` targets of tracking clients. A writer mails invalidations straight to the target, so they arrive in
+//! the order of the writes.
 
 use super::Invalidation;
 use super::client::{Mode, Tracking};
@@ -58,7 +58,8 @@ impl Clients {
             .copied()
     }
 
-    /// Mails changed keys, given with their causes, to whom the client `from` has chosen. False if it has chosen nobody.
+    /// Mails changed keys, with the connections that changed them, to the `REDIRECT` target of `from`. Returns false if
+    /// it has none.
     pub(crate) fn redirect_invalidation(
         &mut self,
         from: ConnectionId,

@@ -11,7 +11,7 @@ use kevy_engine::keyspace::ExpiryMode;
 use kevy_proto::ids::ShardId;
 use kevy_scope::ScopeIndex;
 
-/// What may run without a look at each command.
+/// The kinds of command that may run without individual checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::exec) enum Allowed {
     Nothing,
@@ -27,7 +27,7 @@ impl Allowed {
 }
 
 impl Shard {
-    /// What is allowed, as far as it does not depend on keys. The general path finds the reason for the rest.
+    /// What may run regardless of keys. For anything else, the general path finds the reason to refuse.
     #[inline]
     pub(in crate::exec) fn allowed(&self) -> Allowed {
         if !self.may_refuse() {
@@ -55,7 +55,7 @@ impl Shard {
         })
     }
 
-    /// `min_replicas_to_write`.
+    /// Whether a scope has too few good followers and replicas for `min_replicas_to_write`.
     pub(super) fn lacks_followers(&self, scope: ScopeIndex) -> bool {
         let wanted = self.env.settings().replication.min_replicas_to_write as usize;
         wanted > 0
@@ -121,7 +121,7 @@ impl Shard {
         if admission == *self.stores.published_admission() {
             return;
         }
-        // Batches are admitted under the permit, and units once they have their latches.
+        // Batches are admitted under the permit and units under their latches, so taking both excludes them.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
@@ -189,7 +189,7 @@ impl Shard {
         self.stores.set_admission(&mut self.env, admission);
     }
 
-    /// Shard 0 speaks for the node's role and its log, and each shard for itself.
+    /// What this shard allows. Shard 0 also accounts for the node's role and its log.
     fn own_admission(&self) -> Admission {
         let stopped = self.exec.is_stopped.then_some(STOPPING);
         let (writes, reads) = if self.env.id() == ShardId(0) {
@@ -215,7 +215,7 @@ impl Shard {
             && !self.durability.is_starting()
     }
 
-    /// Whether some owner has published that it refuses writes, such as those of the unit at work.
+    /// Whether some owner has published that it refuses writes, such as those of the running unit.
     pub(in crate::exec) fn refuses_writes(&self) -> bool {
         (self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing())
             && !self.exec.upstream.is_at_work

@@ -30,7 +30,7 @@ pub(in crate::exec) struct Barrier {
     /// The current barrier repeats one during which a session moved, so none may move until it
     /// ends.
     is_repeated: bool,
-    /// Shards that have asked this one: before it last polled its connections, and since.
+    /// The shards that have requested a barrier: before this shard last polled its connections, and since then.
     due: Vec<ShardId>,
     asked: Vec<ShardId>,
 }
@@ -43,7 +43,7 @@ impl Barrier {
 }
 
 impl Shard {
-    /// Lets a session wait if its request publishes to nobody. Returns whether it waits.
+    /// Parks a session whose `PUBLISH` has no subscribers until all shards have read their connections. Returns whether it waits.
     #[inline]
     pub(in crate::exec) fn wait_for_barrier(
         &mut self,

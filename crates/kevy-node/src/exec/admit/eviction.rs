@@ -1,4 +1,4 @@
-//! `maxmemory`: one limit for the process. Keys go in batches, from the store whose turn it is.
+//! Enforces `maxmemory`, which is one limit for the process. Keys are evicted in batches, from one store at a time.
 
 use crate::base::Mutation;
 use crate::clients::Asker;
@@ -53,7 +53,7 @@ impl Shard {
                 <= self.env.settings().server.maxmemory / OVERSHOOT_PART
     }
 
-    /// Between the units of a part: evicts keys of its store. False if it is another store's turn.
+    /// Evicts keys of a part's store between its units. Returns false if another store should evict instead.
     #[inline(never)]
     pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) -> bool {
         let mut evicted = 0;
@@ -99,7 +99,8 @@ impl Shard {
     /// Evicts a bounded number of keys and returns how many; `None` if memory is short and no key may go.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
-        // A sample may show that it is another store's turn. Other shards could keep that up for ever.
+        // A sample may show that another store should evict instead. The passes are bounded, because other shards could
+        // keep changing that choice.
         let (mut evicted, mut passes) = (0, 0);
         while evicted < self.most_evictions() && passes <= 4 * u32::from(self.shards()) {
             // Replicas leave eviction to their primary. During loading, later entries of the log

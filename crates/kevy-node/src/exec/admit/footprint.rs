@@ -5,7 +5,7 @@
 
 use crate::shard::Shard;
 
-/// The ends of the allocator's pages that no block fits, and its records of them, as a part of the keys' bytes.
+/// The allocator's page metadata and unusable page ends, as a divisor of the keys' bytes.
 const PAGES_PART: u64 = 50;
 /// Free blocks: each size class keeps the pages that it has needed at its peak. Given as a divisor
 /// of the keys' bytes, and a cap.
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overhead_of_a_large_heap_is_mostly_that_of_its_pages() {
+    fn the_overhead_allowance_falls_to_about_two_percent_for_a_large_dataset() {
         let mib = |dataset: u64, has_log| allowance_bytes(dataset << 20, has_log) >> 20;
         assert_eq!([mib(0, true), mib(200, false), mib(200, true)], [0, 10, 17]);
         assert_eq!([mib(10_000, false), mib(10_000, true)], [208, 215]);

@@ -28,7 +28,7 @@ const SUCCESSOR_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Parking {
     parked: Vec<Slot>,
-    /// The name of the shared claims that are being collected for them.
+    /// The id of the shared claims that are being acquired for the parked sessions.
     opening: Option<TransactionId>,
     /// The sessions that wait for a stalled store.
     stalled: Vec<Slot>,
@@ -57,7 +57,7 @@ impl Shard {
         self.send(shard, Message::Claim(transaction, access));
     }
 
-    /// A shard holds a claim for this one. False if it is not for parked sessions.
+    /// Handles a claim that another shard has granted. Returns false if it was not requested for parked sessions.
     pub(crate) fn take_grant(&mut self, from: ShardId, id: TransactionId) -> bool {
         if self.exec.parking.opening != Some(id) {
             return false;

@@ -1,4 +1,4 @@
-//! Which requests a pause holds up, and how they go on.
+//! Decides which requests a pause holds, and resumes them afterwards.
 
 use crate::clients::{PauseMode, Session, State};
 use crate::exec::parse::command_table::Found;
@@ -75,7 +75,7 @@ impl Shard {
         self.stores.own().keyspace.set_expiry_mode(mode);
     }
 
-    /// What happens to keys whose time has come, when nothing special is going on.
+    /// How expired keys are treated in the node's current state.
     pub(in crate::exec) fn expiry_mode(&self) -> ExpiryMode {
         // No key is removed during loading: a replica never expires keys itself, and a primary must
         // replicate each removal.

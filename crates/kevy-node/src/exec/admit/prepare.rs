@@ -19,7 +19,7 @@ use kevy_proto::resp::Args;
 
 /// What becomes of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// Every request compares this several times, and a tag of its own is cheaper than a niche.
+// Every request matches on this enum several times, and an explicit tag is cheaper to test than a niche.
 #[repr(u8)]
 pub(in crate::exec) enum Next {
     /// The request runs as a unit, whose latches are held.
@@ -108,9 +108,11 @@ impl Shard {
         next
     }
 
-    /// What earlier units have sent precedes the next reply, and must not reach a subscription that begins now.
+    /// Delivers the mail of earlier units first. It must precede the next reply, and must not reach a subscription that
+    /// begins now.
     fn follow_earlier_mail(&mut self, session: &mut Session, next: Next) {
-        // The tickets are looked at first: the mail of those that are closed by then is in the mailbox.
+        // Check for unfinished batches before reading the mailbox. In the other order, a batch could finish in between,
+        // and the reply would overtake its mail.
         let needs_fence = session.is_listening()
             && matches!(next, Next::Unit | Next::Unlatched)
             && self.clients.has_open_tickets()
@@ -207,7 +209,7 @@ impl Shard {
                 }));
             }
         } else if may_wait && self.waits_in_order(session, command) {
-            // An ordered waiter is registered under the permit.
+            // A blocked client whose order across stores matters is registered under the permit.
             self.acquire_in_order()?;
         } else {
             self.acquire(may_wait)?;
@@ -228,7 +230,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes what it `needs` to serve the clients that the unit may unblock. The wanted stores are latched.
+    /// Acquires the further locks needed to serve the clients that the unit may unblock. The unit's own stores are
+    /// already latched.
     fn acquire_for_waiters(
         &mut self,
         needs: impl Fn(&mut Self) -> Needs,
@@ -312,7 +315,7 @@ impl Shard {
             (Kind::Publish | Kind::ShardPublish, None) if self.clients.directory().is_empty() => {
                 return Ok(Next::Unlatched);
             }
-            // A listener's reply has a place among the messages of other publishers, so it excludes them.
+            // A subscriber's own reply must be ordered among the messages of other publishers, so it locks them out.
             (Kind::Publish | Kind::ShardPublish, None)
                 if !session.is_listening() && self.shards() > 1 =>
             {
@@ -343,7 +346,7 @@ impl Shard {
         Ok(Next::Unit)
     }
 
-    /// Takes the permit, and has all earlier mail posted. A command that changes what a session hears needs that.
+    /// Takes the permit and posts the mail of all earlier batches. A command that changes a session's subscriptions needs that.
     fn close_tickets(&mut self) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if self.clients.has_open_tickets() {

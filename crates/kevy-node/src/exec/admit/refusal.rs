@@ -85,7 +85,8 @@ impl Shard {
             self.stores.published_admission(),
             self.stores.admission_elsewhere(),
         );
-        // Replication refuses by the clock, and any shard may find the log failing. All else is published, and refuses writes at least.
+        // Refusals by replication depend on the time, and any shard may find the log failing. Every other reason is
+        // published, and always covers writes.
         self.role().streams()
             || self.durability.has_log_fault()
             || self.durability.is_starting()

@@ -90,7 +90,7 @@ impl Shard {
         Ok(())
     }
 
-    /// `enable-debug-command`.
+    /// Refuses `DEBUG` unless `enable-debug-command` allows it.
     #[cold]
     fn admit_debugging(&self, session: &Session, found: Found) -> Admitted {
         if !self.commands.all()[found.index]
@@ -179,7 +179,7 @@ impl Shard {
     fn admit_by_scopes(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Admitted {
         let is_exec = found.handler.kind() == Kind::Exec;
         if self.may_forward(session) {
-            // Where a transaction runs is decided at its end.
+            // The member that runs a transaction is chosen only at `EXEC`.
             if session.queue.is_some() && !is_exec {
                 return Ok(());
             }

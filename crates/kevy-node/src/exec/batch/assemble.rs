@@ -99,7 +99,7 @@ impl Shard {
         }
         if session.waits_for_shards() {
             session.state = State::Open;
-            // A session that streams requests would be in its next batch before it could move.
+            // A session that is due to move must yield, or a steady pipeline would always be in its next batch already.
             if pipeline.is_cut || session.is_leaving {
                 self.end_slice(&mut session);
             }
@@ -146,7 +146,7 @@ impl Shard {
     #[cold]
     fn log_slow_requests(&self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
         let mut slow = BTreeMap::<_, Duration>::new();
-        // No part runs `MULTI`, which a threshold of zero logs too.
+        // No part runs `MULTI`, so it is added to the slow log here if the threshold is zero.
         for request in &batch.requests[pipeline.requests.clone()] {
             if matches!(request.reply, Reply::Multi(_)) {
                 slow.insert(request.start as usize, Duration::ZERO);

@@ -43,7 +43,7 @@ struct Collector<'a> {
     shift: usize,
     /// The number of the `MULTI` whose commands are being added.
     multi: Option<usize>,
-    /// The stores of a unit of several steps so far, and whether it writes.
+    /// The stores that the current multi-step unit has used so far, and whether it writes.
     unit_stores: SmallVec<[ShardId; 8]>,
     unit_writes: bool,
     /// Some request may write.
@@ -176,7 +176,8 @@ impl Shard {
             .then(|| session.replies.begin_fence());
         let reply_number = session.replies.begin();
         if fence.is_some() {
-            // Invalidations that come after the fence is lifted follow this empty reply, and so the pipeline's.
+            // This empty reply is a placeholder, so that invalidations that arrive after the fence is lifted follow the
+            // pipeline's replies.
             session.replies.push(BytesMut::new());
         }
         Collector {

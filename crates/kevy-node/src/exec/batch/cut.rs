@@ -20,7 +20,7 @@ impl Shard {
     fn take_cut(&mut self) -> bool {
         self.stores.release();
         let stores: SmallVec<[ShardId; 8]> = self.env.all_shards().collect();
-        // Behind a slow command, cuts leave room for requests.
+        // While a slow command blocks a store, cuts must not fill its queue and keep requests out.
         let has_room = |id: &ShardId| self.shared.queues.len(*id) < QUEUED_PARTS / 2;
         let is_queued = stores.iter().all(has_room)
             && self.acquire_permit().is_ok()

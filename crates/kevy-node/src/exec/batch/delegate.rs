@@ -122,6 +122,7 @@ impl Shard {
             let args = Args::new(&part.stamp.input, &spans);
             let command = self.commands.found(step.index.into()).on_keys();
             self.exec.unit.wanted.clear();
+            // The scripts that do not run here go back to their session.
             if !self.admit_script(caller.selection.database, command, args) || recall.load(SeqCst) {
                 break;
             }
@@ -154,7 +155,7 @@ impl Shard {
             && self.foresee_renames(database, command, args).is_empty()
     }
 
-    /// The part of a delegated batch is back. Returns the batch, without the scripts that have not run, unless none has.
+    /// Handles the return of a delegated batch. Returns it without the scripts that did not run, or `None` if none ran.
     pub(super) fn take_back_scripts(&mut self, mut batch: Batch) -> Option<Batch> {
         let replies = &batch.part(RUNNER).replies;
         let (count, scopes) = (replies.ends.len(), replies.dependencies.scopes());

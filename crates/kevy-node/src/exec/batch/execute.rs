@@ -22,10 +22,10 @@ use std::sync::atomic::Ordering::SeqCst;
 /// How far a part has run.
 #[derive(Default)]
 struct Progress {
-    /// Up to here the steps are unpacked.
+    /// The number of steps whose arguments have been unpacked.
     step: usize,
     argument: usize,
-    /// The arguments of those that were unpacked last, and the first of the next step.
+    /// The arguments of the steps that were unpacked last, and the index of the next step's first argument.
     spans: Vec<Span>,
     span: usize,
 }
@@ -174,7 +174,7 @@ impl Shard {
         part.replies = replies;
     }
 
-    /// A part has committed, or never will. The last one of its batch lets the epoch go.
+    /// Records that a part has committed or never will. The last part of a batch unpins its epoch.
     fn unpin_part(&mut self, part: &Part) {
         if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
             && pin.missing.fetch_sub(1, SeqCst) == 1
@@ -363,7 +363,7 @@ impl Shard {
         replies.refused.push(step.start);
     }
 
-    /// A slow script holds the latches: refuses the parts behind it, unless other stores may have run shares of their pipelines.
+    /// Refuses the parts queued behind a slow script, except those whose pipelines may already have run in other stores.
     pub(crate) fn refuse_parts(&mut self, error: &ErrorReply) {
         for id in self.stores.held().to_vec() {
             while let Some(mut part) = self

@@ -47,15 +47,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// From this cost for each store on, a batch is submitted without waiting for the other connections of its turn.
+/// A batch whose cost per store reaches this is submitted without waiting for the other connections of the turn.
 const FULL_COST: usize = 128;
 /// With this many connections to read, a turn collects their single requests in common batches.
 /// Fewer give no part worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
-/// Above this many active shards a pipeline alone gives parts that cost more than they save. They
-/// pay from this cost on.
+/// With more active shards than this, one pipeline splits into parts too small to pay off, unless their cost reaches
+/// `PAYING_COST`.
 const FEW_SHARDS: u16 = 4;
 const PAYING_COST: usize = 4;
 /// How many empty batches a shard keeps for their buffers.
@@ -82,7 +82,7 @@ pub(super) struct Batches {
     spare: Vec<Batch>,
     /// The parts of submitted batches that have run.
     returned: VecDeque<Box<Part>>,
-    /// Sessions that wait no more.
+    /// Sessions whose batched requests have completed.
     released: VecDeque<Slot>,
     /// More connections are about to be read, whose pipelines can join the open batch.
     expects_more: bool,
@@ -91,11 +91,11 @@ pub(super) struct Batches {
     /// With many active shards: the pipeline length at which the readable connections together fill
     /// the parts.
     filling_requests: Option<usize>,
-    /// The shards have fewer cores than there are of them, so no work gains by going to another.
+    /// There are fewer cores than shards, so passing work to another shard gains nothing.
     shares_cores: bool,
     /// Until then pipelines of unconfined scripts go to shard 0.
     delegates_until: Instant,
-    /// Why the requests of the window at work run directly.
+    /// Why the requests of the current lookahead window are not batched.
     pub(super) route: Route,
     /// The version of the scripts before the last requests were selected.
     script_version: u64,
@@ -114,11 +114,11 @@ struct Batch {
     requests: Vec<Request>,
     /// The store of each reply to a request that was split, in order.
     sources: Vec<ShardId>,
-    /// One entry for each store; `None` while a part is away.
+    /// The part for each store; `None` while it is queued or running.
     parts: Vec<Option<Box<Part>>>,
     /// The stores whose parts are not empty.
     stores: Vec<ShardId>,
-    /// How many parts are away.
+    /// How many parts have not returned yet.
     missing: usize,
     /// What the batch costs beyond one lookup for each request.
     extra_cost: usize,
@@ -126,7 +126,7 @@ struct Batch {
     grows: bool,
     /// The version of the script cache before the batch's first script was selected.
     script_version: Option<u64>,
-    /// If it is delegated: once this is set, no further script of it begins.
+    /// For a batch delegated to shard 0: once this flag is set, no further script of the batch begins.
     recall: Option<Arc<AtomicBool>>,
 }
 
@@ -134,23 +134,23 @@ struct Batch {
 #[derive(Debug)]
 struct Pipeline {
     connection: ConnectionId,
-    /// The place of all its replies among those of the session.
+    /// The one number that all of the pipeline's replies share in the session's reply order.
     reply_number: u64,
     /// If the session tracks keys: the fence before those replies.
     fence: Option<u64>,
-    /// With scopes: it has a write.
+    /// Whether the pipeline has a write. Only scopes need this.
     has_written: bool,
     input: Range<usize>,
     requests: Range<usize>,
     first_source: usize,
-    /// Its stores, each with the number of its next reply there.
+    /// The pipeline's stores, each with the index of the pipeline's next reply in that store's part.
     cursors: SmallVec<[(ShardId, usize); 2]>,
-    /// How many of their parts have not run.
+    /// How many of the pipeline's parts have not run.
     missing: usize,
     scopes: ScopeSet,
     /// How many of its units have several stores.
     wide_units: u64,
-    /// It was cut at its limit, so the session goes on in the next turn.
+    /// The pipeline reached its size limit, so the session continues in the next turn.
     is_cut: bool,
 }
 
@@ -170,7 +170,7 @@ enum Reply {
     Whole(ShardId),
     /// The joined replies of this many stores.
     Joined(Join, u16),
-    /// All that precedes the replies of a transaction of this many commands.
+    /// The replies to `MULTI` and to this many queued commands, and the array header of `EXEC`.
     Multi(u16),
     Exec,
 }
@@ -261,7 +261,7 @@ impl Shard {
         self.exec.batches.shares_cores = shares_cores;
     }
 
-    /// So many connections are read next; 0 once they have been.
+    /// Announces how many connections are about to be read. The host passes 0 afterwards.
     #[inline]
     pub(crate) fn expect_reads(&mut self, connections: usize) {
         self.exec.batches.expects_more = connections > 1;
@@ -321,7 +321,8 @@ impl Shard {
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;
-        // Writes gain by sharing a frame. Reads would only wait, unless the parts are small.
+        // Writes gain from waiting for more requests, because they then share a log frame. Reads gain only if the parts
+        // are small.
         let is_due = |open: &Batch| {
             open.is_full()
                 || !(batches.is_gathering
@@ -345,12 +346,12 @@ impl Shard {
         true
     }
 
-    /// Another shard has run a part of this one.
+    /// Takes back a part of this shard's batch that another shard has run.
     pub(crate) fn take_pipelines(&mut self, pipelines: Pipelines) {
         self.exec.batches.returned.push_back(pipelines.0);
     }
 
-    /// Once a cron, so that an idle shard keeps none.
+    /// Frees a spare batch. The cron calls this, so an idle shard ends up with none.
     pub(crate) fn release_spare_batch(&mut self) {
         self.exec.batches.spare.pop();
     }

@@ -52,7 +52,8 @@ impl Shard {
         }
     }
 
-    /// Runs a share of a command such as `DEL`. The keys of other stores lie between its own, and so does their mail.
+    /// Runs one store's share of a command such as `DEL` key by key, so that its mail can be interleaved with that of
+    /// other stores in key order.
     fn run_key_by_key(
         &mut self,
         id: ShardId,

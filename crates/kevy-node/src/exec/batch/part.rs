@@ -42,14 +42,14 @@ pub(crate) struct Part {
     /// The part has a script with a loop, or a command that is known to walk a large value.
     pub(super) may_take_long: bool,
     pub(super) writes: bool,
-    /// Other parts count on it, so it cannot be refused.
+    /// The part's pipelines also have requests in other parts, so it cannot be refused alone.
     pub(super) has_shares: bool,
     /// One of its pipelines writes and has several stores, whose parts must commit in one epoch.
     pub(super) needs_pin: bool,
     pub(super) replies: Replies,
 }
 
-/// What a part does that no client has asked for.
+/// Internal work that a part does in place of client requests.
 #[derive(Debug)]
 pub(super) enum Chore {
     /// The part marks a cut for the replicas of Redis.
@@ -57,7 +57,7 @@ pub(super) enum Chore {
     Replay(Box<Replay>),
 }
 
-/// What is decided once for a batch.
+/// The data that all parts of a batch have in common.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) sender: ShardId,
@@ -68,7 +68,7 @@ pub(super) struct Stamp {
     pub(super) unix: UnixMillis,
     /// The epoch that is pinned for the parts that need one.
     pub(super) pin: Option<Arc<Pin>>,
-    /// Set if somebody observes the order of the mail.
+    /// Set if some client can observe the order of the batch's mail.
     pub(super) ticket: Option<Arc<Ticket>>,
     /// As [`Dependencies::view`].
     pub(super) view: Option<u64>,
@@ -93,7 +93,7 @@ pub(super) struct Step {
     pub(super) index: u16,
     pub(super) arguments: u16,
     pub(super) share: Share,
-    /// Blocked clients may be served before it, and keys evicted.
+    /// The step begins a unit, so blocked clients may be served and keys evicted before it.
     pub(super) begins_unit: bool,
 }
 
@@ -137,7 +137,7 @@ impl Argument {
     }
 }
 
-/// How much of its unit a step is.
+/// Whether a step is a whole unit or a piece of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Share {
     All,
@@ -157,7 +157,7 @@ pub(super) struct Caller {
     pub(super) version: RespVersion,
     pub(super) selection: Selection,
     pub(super) no_touch: bool,
-    /// The keys that it reads are remembered.
+    /// Whether client tracking records the keys that the session reads.
     pub(super) tracks: bool,
     pub(super) longest_reply_bytes: usize,
 }
@@ -190,7 +190,7 @@ impl Part {
         })
     }
 
-    /// The epoch that is pinned until it has committed.
+    /// The epoch that stays pinned until the part has committed.
     #[inline]
     pub(super) fn pinned(&self) -> Option<u64> {
         self.stamp
@@ -200,13 +200,13 @@ impl Part {
             .map(|pin| pin.epoch)
     }
 
-    /// Whether the part counts as long work of its store from when it is queued. Behind a pin,
-    /// further pins do no more harm.
+    /// Whether the part counts as long work for its store as soon as it is queued. One that pins an epoch does not,
+    /// since further pins add no delay.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
     }
 
-    /// About how long it takes, in lookups.
+    /// Estimates the part's running time, in key lookups.
     pub(super) fn cost(&self) -> usize {
         self.steps.len() + self.extra_cost
     }

@@ -209,6 +209,7 @@ impl Shard {
     ) -> bool {
         let map = self.env.map();
         let mut needs_all = map.shards() == 1;
+        // Sort the effects by store. One that is long or needs several stores makes the whole batch run under all latches.
         for entry in entries {
             if needs_all {
                 break;
@@ -229,6 +230,7 @@ impl Shard {
             sorter.by_store.clear();
             self.try_latch_all()
         } else {
+            // A store whose queue is too long has to be drained first, which bounds the queues.
             let mut stores = (0..sorter.by_store.len() as u16).map(ShardId);
             stores.all(|id| self.shared.queues.len(id) <= QUEUED_REPLAYS || self.try_run_parts(id))
                 && self.stores.try_permit()
@@ -285,7 +287,8 @@ impl Shard {
                 }
             }
             Route::Borrowing(host) => {
-                // A rename has no label. The host notes its event for the new key, which must keep its place among that key's others.
+                // A rename is logged without an event label. The executing store records the event for the new key,
+                // which must stay in order with that key's other events.
                 let is_rename = split_effect(effect).1.at(0) != DERIVE;
                 if is_rename {
                     self.announce_routed(target);
@@ -363,6 +366,7 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
+        // Clients cannot see a piece of a staged value, so their reads need not wait for its epoch.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }

@@ -46,7 +46,7 @@ impl Shard {
             || forwarded.watch.is_some()
             || (forwarded.is_link && self.may_forward(session));
         if self.clients.has_monitors() || session.is_monitor {
-            // A monitor would see that parts run side by side.
+            // A monitor could observe that the parts of a batch run concurrently.
             Some(Route::Monitor)
         } else if is_special {
             Some(Route::Session)

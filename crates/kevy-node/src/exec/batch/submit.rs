@@ -18,7 +18,7 @@ use std::sync::atomic::AtomicUsize;
 pub(super) const QUEUED_PARTS: usize = 1024;
 /// From this cost on a part is worth waking its owner for.
 pub(super) const OWNER_COST: usize = 48;
-/// How much memory a byte of requests is taken to need.
+/// The estimated growth of memory for each byte of requests.
 const GROWTH_PER_BYTE: u64 = 16;
 /// Scripts that could exhaust the memory run in batches only while this part of `maxmemory` is free.
 const SCRIPT_ROOM_PART: u64 = 16;
@@ -112,7 +112,7 @@ impl Shard {
         } = batch;
         let (mut is_admitted, shard, stores) = (false, &*self, &*stores);
         self.shared.queues.push_all(stores, || {
-            // Long work that is announced after this look finds the batch counted, and runs it first.
+            // Long work that is announced after this check sees the batch in the queue, and runs it first.
             let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
             is_admitted = pins == 0
                 || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));

@@ -85,7 +85,7 @@ fn configure(
     for at in (1..args.len()).step_by(2) {
         let (option, value) = (args.at(at), args.at(at + 1));
         match &option.to_ascii_lowercase()[..] {
-            // Redis names no version. This capability came with Redis 8.
+            // A replica does not send its version, but this capability implies Redis 8 or later.
             b"capa" if is(value, "rdb-channel-repl") => wish.knows_field_deadlines = Some(true),
             b"capa" => wish.knows_mark |= is(value, "eof"),
             b"version" => {

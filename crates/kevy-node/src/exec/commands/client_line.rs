@@ -29,7 +29,8 @@ impl Shard {
             session.id,
             session.peer.address,
             session.peer.local_address,
-            // The node knows no descriptors. The id is unique as they are, and stays when the session moves.
+            // The connection id stands in for `fd`, since the node sees no descriptors. It is unique too, and survives
+            // a move between shards.
             session.id,
             String::from_utf8_lossy(&client.name),
         );

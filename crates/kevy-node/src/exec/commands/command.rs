@@ -1,4 +1,4 @@
-//! `COMMAND ...`: the rows as clients read them.
+//! `COMMAND` and its subcommands, which report the command metadata.
 
 use super::command_tags::{Uses, categories, uses, uses_of};
 use super::{
@@ -395,7 +395,7 @@ fn list(
         }
         _ => return Err(ErrorReply::Syntax),
     };
-    // Subcommands too, under their full names.
+    // The list includes subcommands, under their full names.
     let all = shard.commands.all().iter();
     let names: Vec<&str> = all
         .filter(|named| filter(named))
@@ -409,7 +409,7 @@ fn list(
     Ok(Outcome::Replied)
 }
 
-/// The uses of the first key and of the others.
+/// The key flags of the first key and of the other keys.
 type Both = [Uses; 2];
 
 /// The keys of the command that stands behind `COMMAND GETKEYS`, and how it uses the first one and the others.

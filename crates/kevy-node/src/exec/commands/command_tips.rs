@@ -13,7 +13,8 @@ pub(super) fn of(named: &Named, env: &Env) -> Vec<&'static str> {
         .collect()
 }
 
-/// Where each shard's port answers for the whole process, a client that asked them all would count everything several times.
+/// Whether a command may keep a tip that sends it to all nodes. If each shard port answers for the whole process, a
+/// client would count everything several times.
 fn may_go_to_all_ports(name: &str, env: &Env) -> bool {
     match name {
         "dbsize" | "keys" | "scan" => env.settings().cluster.local_scan || env.is_node_local(),

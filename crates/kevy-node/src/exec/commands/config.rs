@@ -91,7 +91,7 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
-    // Held to the end, so that another shard's change is not overwritten.
+    // The lock is held to the end, so that a concurrent change on another shard is not overwritten.
     let mut shared = shard.env.shared_settings().lock();
     let (mut wanted, own) = (shared.clone(), shard.env.settings());
     // A shard changes these two in its own copy only.
@@ -201,7 +201,7 @@ fn reset_stat(shard: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut BytesMut)
 }
 
 impl Shard {
-    /// Takes settings that `CONFIG SET` changed on some shard, but for those of stores.
+    /// Applies the settings that `CONFIG SET` changed on any shard, except those that belong to the stores.
     pub(crate) fn configure(&mut self) {
         let mut settings = self.env.shared_settings().lock().clone();
         // `appendonly` changes only when the log actually begins or ends.

@@ -1,4 +1,4 @@
-//! `DEBUG`: what test suites of clients need of it. What names a key is the engine's.
+//! The `DEBUG` subcommands that the test suites of clients need. Those that take a key are in the engine.
 
 use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, integer, is, ok};
 use crate::clients::Session;
@@ -18,7 +18,7 @@ const MAX_POPULATION: u64 = 100_000_000;
 /// Longest string of `DEBUG STRINGMATCH-LEN`, and longest value of `DEBUG POPULATE`.
 const LONGEST_TEXT_BYTES: u64 = 64 << 20;
 
-/// What commands that read all keys back have in common: they claim all keys, which an `EXEC` would hold.
+/// The common metadata of commands that reload the data. They claim all keys, so they cannot run within `EXEC`.
 const RELOADING: NodeSpec = NodeSpec {
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
@@ -139,7 +139,7 @@ fn set_active_expire(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut Byt
     ))
 }
 
-/// Every shard sleeps, as the one thread of Redis does. What is no number counts as zero, as there.
+/// `DEBUG SLEEP` stops every shard, as it stops the one thread of Redis. A non-numeric duration counts as zero, as in Redis.
 fn sleep(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let seconds = double::parse(args.at(2)).unwrap_or(0.0);
     let duration = Duration::from_secs_f64(seconds.clamp(0.0, LONGEST_SLEEP));

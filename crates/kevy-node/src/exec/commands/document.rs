@@ -141,7 +141,7 @@ impl<'a> Differences<'a> {
     }
 }
 
-/// What stands in backticks.
+/// The spans of a text that are enclosed in backticks.
 fn quoted(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_linked_where_it_is_named() {
+    fn a_command_links_to_the_compatibility_sections_that_name_it() {
         let text = "# T\n## As Redis 7.2, not 7.0\n| what | why |\n| --- | --- |\n| `ZRANK .. WITHSCORE`, `TIME` | x `GET` |\n";
         let differences = Differences::read(text);
         let link = "[`ZRANK .. WITHSCORE`, `TIME`](COMPATIBILITY.md#as-redis-72-not-70)";

@@ -28,7 +28,7 @@ use std::fmt::Write;
 
 type Section = fn(&Shard, &Total) -> String;
 
-/// Name, whether it is shown without being asked for, and what it says.
+/// The sections of `INFO`: the name, whether it is shown by default, and the function that gives its fields.
 const SECTIONS: [(&str, bool, Section); 15] = [
     ("server", true, server),
     ("clients", true, clients),
@@ -101,7 +101,8 @@ pub(super) fn info(
 }
 
 impl Shard {
-    /// All sections, of what the shards have last published; none before all have. The own store is latched.
+    /// Renders all sections from the summaries that the shards last published, or `None` until all have. This shard's
+    /// store is latched.
     pub(crate) fn published_info(&self) -> Option<String> {
         let summaries = (0..self.shards()).map(ShardId).map(|id| {
             if id == self.env.id() {
@@ -173,7 +174,7 @@ fn lines(fields: &[(&str, String)]) -> String {
     fields
         .iter()
         .fold(String::new(), |mut text, (name, value)| {
-            // Some values hold text of users or of other servers.
+            // Line breaks are replaced, because some values contain text from users or other servers.
             let _ = write!(text, "{name}:{}\r\n", value.replace(['\r', '\n'], " "));
             text
         })

@@ -89,7 +89,7 @@ pub(super) struct Counted {
     pub(super) dataset: u64,
     pub(super) tracking: u64,
     pub(super) clients: u64,
-    /// The Lua states, one for each shard, and the texts that all share.
+    /// The memory of each shard's Lua state, and of the shared script sources.
     pub(super) lua: u64,
     pub(super) scripts: u64,
     pub(super) functions: u64,
@@ -175,7 +175,7 @@ fn put((name, figure): &(&str, Figure), reply: &mut Encoder<'_>) {
     }
 }
 
-/// What kevy counts of Redis's figures; what it does not have is zero. The first eight stand before the databases.
+/// The fields of `MEMORY STATS`; those that kevy lacks are zero. The first eight precede the databases in the reply.
 fn figures(shard: &Shard, total: &Total) -> Vec<(&'static str, Figure)> {
     use Figure::{Ratio, Whole};
     let counted = Counted::of(shard, total);

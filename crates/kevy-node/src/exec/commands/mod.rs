@@ -1,4 +1,4 @@
-//! What the session or the control plane answers, a file per family: row and function together, as in the engine.
+//! The commands that the node runs itself, not the engine. Each file has the metadata and handlers of one family.
 
 #![allow(
     clippy::unnecessary_wraps,
@@ -43,7 +43,7 @@ use kevy_proto::command::{Flags, Keys, Placement, Row, Spec};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::sync::LazyLock;
 
-/// What came of a command of the node.
+/// The outcome of a node command.
 #[derive(Debug)]
 pub enum Outcome {
     /// The reply was written.
@@ -56,7 +56,7 @@ pub enum Outcome {
     Later,
 }
 
-/// What a command of the node says: an outcome, or an error that is its reply.
+/// The result of a node command: an outcome, or an error to reply with.
 pub type Answered = Result<Outcome, ErrorReply>;
 
 /// The function of a command of the node: it writes its reply to the buffer, in the session's protocol version.
@@ -101,8 +101,7 @@ pub(in crate::exec) fn specs() -> impl Iterator<Item = &'static [NodeSpec]> {
     .into_iter()
 }
 
-/// What most rows of the node have in common; also right for containers, whose own function is only reached without a
-/// subcommand.
+/// The default metadata of node commands. It also suits containers, whose handler runs only without a subcommand.
 pub(crate) const ROW: NodeSpec = NodeSpec {
     name: "",
     arity: -2,
@@ -132,7 +131,7 @@ fn without_subcommand(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut Bytes
     Err(ErrorReply::Syntax)
 }
 
-/// Loading and stale: answered whatever state the data is in.
+/// The flags of commands that are allowed while the data is loading or stale.
 const ALWAYS: Flags = Flags::LOADING.with(Flags::STALE);
 /// As [`ALWAYS`], and for operators, not for scripts.
 const ADMIN: Flags = ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN);

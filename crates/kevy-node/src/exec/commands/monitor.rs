@@ -92,7 +92,7 @@ impl Shard {
     }
 }
 
-/// Commands that are never shown: they may tell secrets, or tell the monitor about itself.
+/// Whether `MONITOR` omits a command, because it may reveal secrets or concerns the monitor itself.
 fn is_hidden(found: Found) -> bool {
     let flags = found.handler.flags();
     flags.contains(Flags::ADMIN)

@@ -85,7 +85,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .with(Flags::ALLOW_SUBSCRIBED),
     NodeSpec {
         name: "ssubscribe",
-        // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
+        // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ALL_KEYS,
         since: "7.0.0",
         summary: "As SUBSCRIBE, for shard channels.",
@@ -97,7 +97,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .with(Flags::ALLOW_SUBSCRIBED),
     NodeSpec {
         name: "sunsubscribe",
-        // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
+        // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ALL_KEYS,
         since: "7.0.0",
         summary: "As UNSUBSCRIBE, for shard channels.",
@@ -117,7 +117,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     .of(Kind::Publish),
     NodeSpec {
         name: "spublish",
-        // Cluster clients send it to the owner of the channel's slot; here every port reaches all.
+        // Cluster clients route this command by the channel's slot, although any port reaches all subscribers.
         keys: ONE_KEY,
         since: "7.0.0",
         summary: "As PUBLISH, for a shard channel.",
@@ -189,7 +189,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[
     },
 ];
 
-/// A topic and how confirmations call what is done to it.
+/// A kind of subscription, with the command names that its confirmations use.
 struct Wording {
     topic: Topic,
     subscribe: &'static [u8],
@@ -214,7 +214,7 @@ const SHARD_CHANNEL: Wording = Wording {
     unsubscribe: b"sunsubscribe",
 };
 
-/// `SUBSCRIBE channel [channel ...]` and its kin: a confirmation for each name.
+/// `SUBSCRIBE channel [channel ...]` and its variants: a confirmation for each name.
 fn subscribe(
     shard: &mut Shard,
     session: &mut Session,
@@ -231,7 +231,8 @@ fn subscribe(
     Ok(confirmed(session, reply))
 }
 
-/// `UNSUBSCRIBE [channel ...]` and its kin: without names, all of the session's; one confirmation there is always.
+/// `UNSUBSCRIBE [channel ...]` and its variants. Without names it ends all subscriptions of that kind. At least one
+/// confirmation is always sent.
 fn unsubscribe(
     shard: &mut Shard,
     session: &mut Session,

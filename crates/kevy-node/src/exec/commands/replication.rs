@@ -142,7 +142,7 @@ pub(super) fn cut_links(side: Side) -> Outcome {
             Side::Primary => is_linked.into(),
         };
         if count > 0 {
-            // Every shard gets this before the client's next question.
+            // Messages between shards are ordered, so every shard handles this before the client's next query.
             shard.broadcast_control(ControlMessage::CutLinks(side));
         }
         reply.length(count);
@@ -367,7 +367,7 @@ fn wait_for_token(
 }
 
 impl Shard {
-    /// The error for those who need the log to replicate, if it is off.
+    /// The error for replication commands while the log is off.
     pub(crate) fn refusal_without_log(&self) -> Option<&'static str> {
         let is_off = !(self.durability.has_log() || self.durability.is_starting())
             || self.durability.saves_dumps();
@@ -391,8 +391,8 @@ impl Shard {
             .map(|open| open.feed.kept().end)
     }
 
-    /// The offset that is shown for a replica of Redis beside this server's `own`. Monitoring takes the difference for the lag, so
-    /// where `own` counts entries of kevy's streams, the replica's place in its own stream of bytes is of no use.
+    /// The offset shown for a Redis replica. Monitoring computes the lag as the difference to `own`, so the replica's
+    /// byte offset cannot be shown when `own` counts entries.
     pub(super) fn offset_of_redis(&self, replica: &ReplicaReport, own: u64) -> u64 {
         if self.role().streams() {
             own.saturating_sub(replica.lag_bytes)

@@ -291,7 +291,7 @@ fn sentinels(
 ) -> Answered {
     let view = shard.named_group(args)?;
     let describe = |of: &MemberView| {
-        // A client is kept to the kind of port that it has chosen.
+        // A client of the Sentinel port is given Sentinel ports, and any other client main ports.
         let port = of.sentinel_port.filter(|_| session.is_sentinel);
         shard.instance_fields(
             run_id(of),

@@ -140,7 +140,7 @@ fn lolwut(_: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut BytesMu
         "                 |___/\n\nkevy ver. ",
         env!("CARGO_PKG_VERSION"),
     );
-    // Clients look for these words.
+    // Clients parse the version from the words `Redis ver.`.
     let text = format!("{drawing}, speaks as Redis ver. {REDIS_VERSION}\n");
     Encoder::new(reply, session.client.version).verbatim(b"txt", text.as_bytes());
     Ok(Outcome::Replied)

@@ -9,7 +9,7 @@ use kevy_proto::command::{Flags, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
 const ADMIN: Flags = ALWAYS.with(Flags::ADMIN);
-/// How many entries are shown if nobody says how many.
+/// The default count of `SLOWLOG GET`.
 const DEFAULT_COUNT: usize = 10;
 
 /// The commands of this family.

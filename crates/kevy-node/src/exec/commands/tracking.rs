@@ -272,7 +272,8 @@ pub(super) fn caching(
     ok(session, reply)
 }
 
-/// `CLIENT GETREDIR`: who is told in place of this client; 0: nobody, -1: it does not track.
+/// `CLIENT GETREDIR`: the id of the connection that gets this client's invalidations, 0 without a redirect, or -1
+/// without tracking.
 pub(super) fn get_redirection(
     _: &mut Shard,
     session: &mut Session,
@@ -283,7 +284,7 @@ pub(super) fn get_redirection(
     Ok(Outcome::Replied)
 }
 
-/// Who is told in place of a client, as a number: 0 for nobody, -1 if it does not track.
+/// The id of a client's `REDIRECT` target, 0 without one, or -1 if tracking is off.
 pub(super) fn redirection(session: &Session) -> i64 {
     session
         .tracking

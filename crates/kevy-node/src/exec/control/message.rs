@@ -56,7 +56,7 @@ pub enum Message {
     Control(Box<Control>),
     /// The process is to stop.
     ShutDown,
-    /// The sender has no sessions left: it needs nobody any more.
+    /// The sender has no sessions left, and needs no further answers from other shards.
     Goodbye,
 }
 
@@ -69,7 +69,7 @@ impl Message {
     )]
     pub(crate) fn is_sweep(&self) -> bool {
         match self {
-            // Some clients send `WAIT` after every write, which would leave no moment for a move.
+            // These queries do not block session moves, because some clients send `WAIT` after every write.
             Self::Ask(_, Query::AwaitReplicas(..) | Query::AwaitFollowers(..)) => false,
             // A session that had moved could overtake its own `Listen` or `StopListening`.
             Self::Ask(..) | Self::Listen(..) | Self::StopListening(_) => true,

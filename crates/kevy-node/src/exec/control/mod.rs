@@ -21,15 +21,15 @@ pub struct Control(pub(crate) ControlMessage);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ControlMessage {
-    /// Answered with `Told`.
+    /// A control request, which the receiver answers with `Told`.
     Ask(TransactionId, ControlRequest),
     /// Put the shared settings into force; `Told` answers.
     Configure(TransactionId),
-    /// To shard 0, which answers with `Told`.
+    /// Asks shard 0 to wait for the followers of scopes. It answers with `Told`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and report.
     PrepareShutdown(TransactionId),
-    /// Writes are paused; whether a connected replica lacks something.
+    /// The sender has paused writes. The flag says whether a connected replica is still behind.
     ShutdownPrepared(TransactionId, bool),
     /// End the pause of writes that `PrepareShutdown` began.
     ShutdownAborted,
@@ -56,7 +56,7 @@ pub(crate) enum ControlMessage {
     CutLinks(Side),
     /// A step of a node that follows a Redis.
     Redis(RedisStep),
-    /// Take this step; `Told` answers.
+    /// Take this step of a save or a log switch, and answer with `Told`.
     Keep(TransactionId, KeepPhase),
 }
 

@@ -10,27 +10,27 @@ use std::time::Duration;
 /// A diagnostic query to a shard, or a `DEBUG` action.
 #[derive(Clone, Debug)]
 pub enum Observation {
-    /// So many of the newest entries of the slow log.
+    /// Get up to this many of the newest slow log entries.
     SlowRequests(usize),
     /// How many entries the slow log has.
     SlowLogLength,
     /// Forget the slow log.
     ResetSlowLog,
-    /// Its latency events.
+    /// Get the shard's latency events.
     Latencies,
     /// Forget the latency events of these names (none: all).
     ResetLatencies(Vec<Vec<u8>>),
-    /// Its histograms of commands.
+    /// Get the shard's command histograms.
     Histograms,
     /// Serve nobody for a while.
     Sleep(Duration),
-    /// Create those of the keys `<prefix>:0` to `<prefix>:<count - 1>` that it owns and has not.
+    /// Create the missing keys among `<prefix>:0` to `<prefix>:<count - 1>` that the shard owns.
     Populate {
         /// The number of keys over all shards.
         count: u64,
         /// The prefix of the keys.
         prefix: Vec<u8>,
-        /// How long their values are; `None`: as long as need be.
+        /// The length of the values, or `None` for their natural length.
         value_bytes: Option<usize>,
     },
 }
@@ -42,18 +42,18 @@ pub enum Observed {
     SlowRequests(Vec<SlowRequest>),
     /// The length of the slow log.
     Count(usize),
-    /// Its latency events.
+    /// The shard's latency events.
     Latencies(Latencies),
     /// Names of latency events that it forgot.
     Forgotten(Vec<&'static str>),
-    /// Its histograms.
+    /// The shard's command histograms.
     Histograms(Histograms),
     /// It was done.
     Done,
 }
 
 impl Shard {
-    /// Answers, or does what was asked.
+    /// Answers a diagnostic query, or carries out a `DEBUG` action.
     pub(crate) fn observe(&mut self, observation: Observation) -> Observed {
         match observation {
             Observation::SlowRequests(count) => {

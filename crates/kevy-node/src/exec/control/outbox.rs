@@ -70,7 +70,7 @@ impl Outbox {
         !self.queues[self.own.index()].is_empty()
     }
 
-    /// The other shards for which messages wait. Emptying a queue leaves those before it in their places.
+    /// The other shards that have messages waiting. Emptying one queue does not move the earlier entries of this list.
     pub(crate) fn receivers(&self) -> &[ShardId] {
         &self.receivers
     }

@@ -19,7 +19,7 @@ use kevy_proto::time::Instant;
 pub enum Query {
     /// Its counters (`INFO`), with the histograms of its commands or without.
     Summary {
-        /// Whether with histograms.
+        /// Whether to include the command histograms.
         histograms: bool,
     },
     /// Its sessions (`CLIENT LIST`).
@@ -44,12 +44,11 @@ pub enum Query {
     Watch(ConnectionId, RequestBuffer),
     /// Deliver this message (`PUBLISH`, `SPUBLISH`).
     Publish(Publication),
-    /// What its sessions listen to, of what matches a pattern if there is one (`PUBSUB CHANNELS`).
+    /// List the names that the shard's sessions subscribe to, optionally filtered by a pattern (`PUBSUB CHANNELS`).
     Topics(Topic, Option<Vec<u8>>),
     /// How many of its sessions listen to each of these (`PUBSUB NUMSUB`).
     Subscribers(Topic, Vec<Bytes>),
-    /// Note that a connection listens for changes of keys with these prefixes; count whether a session of this shard can
-    /// be told in its place (`CLIENT TRACKING`).
+    /// Register a connection's `BCAST` prefixes, and report whether its `REDIRECT` target is on this shard (`CLIENT TRACKING`).
     Track {
         /// Who listens.
         connection: ConnectionId,
@@ -196,7 +195,7 @@ impl Answer {
     }
 }
 
-/// Which sessions are meant.
+/// Selects sessions for `CLIENT LIST` and `CLIENT KILL`.
 #[derive(Clone, Debug, Default)]
 pub struct ClientFilter {
     /// These ids; all if empty.
@@ -209,7 +208,7 @@ pub struct ClientFilter {
     pub except: Option<ConnectionId>,
     /// Only those that subscribed to something, or only those that did not.
     pub subscribed: Option<bool>,
-    /// A type of client that kevy has none of.
+    /// The filter names a client type that kevy does not have, so it matches nothing.
     pub none: bool,
     /// Only those that have been connected for at least this many seconds.
     pub min_age_seconds: u32,

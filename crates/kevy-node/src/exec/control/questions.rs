@@ -255,7 +255,8 @@ impl Shard {
         true
     }
 
-    /// Appends the reply to a question within `EXEC`, or takes the reply so far and returns what is left to ask.
+    /// Handles a cross-shard query within `EXEC`. Appends its reply if that is known now, and otherwise returns the
+    /// query with the reply so far.
     pub(in crate::exec) fn ask_within_exec(
         &mut self,
         session: &Session,
@@ -345,7 +346,7 @@ impl Shard {
     }
 }
 
-/// Replaces what the shards have told of their stores by what a unit has seen.
+/// Replaces the store figures in the shards' answers by those that the unit saw under its latches.
 fn overlay(answers: &mut [Answer], figures: &[StoreFigures]) {
     for (answer, figures) in answers.iter_mut().zip(figures) {
         if let Answer::Summary(summary) = answer {

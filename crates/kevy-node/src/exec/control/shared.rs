@@ -38,7 +38,7 @@ pub struct Shared {
     pub(crate) settings: Arc<Mutex<Settings>>,
     /// Set if the shards stop in order to be started again.
     pub(crate) restart: OnceLock<Restart>,
-    /// A shard has finished. What it still had to say to a busy one, such as that all stop, is lost.
+    /// A shard has exited. Its unsent messages, such as the order to shut down, are lost.
     pub(crate) has_lost_shard: AtomicBool,
     summaries: Box<[CachePadded<Mutex<Option<Summary>>>]>,
 }

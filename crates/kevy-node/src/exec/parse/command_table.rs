@@ -116,11 +116,11 @@ impl Class {
 #[derive(Debug)]
 pub struct CommandTable {
     rows: &'static Rows,
-    /// The command found last, as the client wrote it: pipelines repeat themselves.
+    /// The last command found, spelled as the client sent it. Pipelines often repeat a command.
     last: Option<Remembered>,
 }
 
-/// The same for all shards and stores of a process, and never changed.
+/// The command metadata, which is immutable and shared by the whole process.
 static ROWS: LazyLock<Rows> = LazyLock::new(Rows::new);
 
 #[derive(Debug)]
@@ -243,7 +243,7 @@ impl Rows {
         }
         for subcommand in row.subcommands {
             let number = self.all.len();
-            // Once per row; the names live as long as the process.
+            // The leak is bounded: it happens once per subcommand, and the table lives as long as the process.
             let full_name = Box::leak(format!("{}|{}", row.name, subcommand.name).into_boxed_str());
             self.all.push(Named {
                 full_name,
@@ -264,7 +264,7 @@ impl CommandTable {
         }
     }
 
-    /// Commands and subcommands; [`Found::index`] counts in here.
+    /// All commands and subcommands, indexed by [`Found::index`].
     pub fn all(&self) -> &[Named] {
         &self.rows.all
     }
@@ -391,7 +391,7 @@ impl CommandTable {
     }
 }
 
-/// `DEBUG` is no container in Redis: it has an error of its own.
+/// The error for an unknown subcommand. `DEBUG` has its own wording, since it is not a container command in Redis.
 fn unknown_subcommand(given: &[u8], container: &str) -> ErrorReply {
     if container == "debug" {
         let before = "ERR unknown subcommand or wrong number of arguments for '";

@@ -93,7 +93,7 @@ impl Window {
         self.requests[self.taken + at].store = Some(store);
     }
 
-    /// The next request has run, if the window has one.
+    /// Drops the next request from the window after it has run.
     #[inline]
     pub(in crate::exec) fn advance(&mut self) {
         self.taken += usize::from(!self.is_empty());

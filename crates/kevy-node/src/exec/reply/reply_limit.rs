@@ -8,7 +8,7 @@ use crate::shard::Shard;
 /// No reply is cut below this size, so the headers by which the replies of several stores are joined stay whole.
 const UNCUT_BYTES: usize = 64 * 1024;
 
-/// The limit on the reply of the unit at work.
+/// The limit on the reply of the running unit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyLimit {
     pub(crate) bytes: usize,
@@ -53,7 +53,7 @@ impl Shard {
         }
     }
 
-    /// The limit for the command at work. Replies to a script are not output.
+    /// The limit for the running command. Replies to a script are not output.
     #[inline]
     pub(in crate::exec) fn command_reply_limit(&self) -> usize {
         if self.scripts.is_running() {

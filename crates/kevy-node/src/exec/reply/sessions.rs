@@ -1,4 +1,4 @@
-//! How sessions come back from work, and how they end.
+//! Puts sessions back into the table after their requests have run, and closes them.
 
 use crate::base::Slot;
 use crate::clients::{ReplyOrder, Session, State};
@@ -45,7 +45,7 @@ impl Shard {
         }
     }
 
-    /// Puts a session back and notices what has become of it.
+    /// Puts a session back into the table, and sends its output or closes it as needed.
     pub(crate) fn return_session(&mut self, mut session: Box<Session>) {
         let slot = session.slot;
         if session.is_input_closed || session.state == State::Draining {

@@ -169,7 +169,7 @@ impl Shard {
             let is_same = member.and_then(|of| forwarding.find(session.id, of)) == Some(hop.link);
             let has_room =
                 count < FORWARDED_REQUESTS && forwarding.unsent_bytes(hop.link) < FORWARDED_BYTES;
-            // A blocking request is alone, so that it can be cancelled by closing the link.
+            // A blocking request has the link to itself, so that closing the link cancels only that request.
             if !is_same || !has_room || kind.blocks() || session.forwarded.is_blocking {
                 session.state = State::Parked;
                 return Some(Next::Wait);
@@ -282,7 +282,7 @@ impl Shard {
             }
             (Kind::Watch | Kind::Other, ..) => None,
             _ if reads_own_copy(session, kind) => None,
-            // The scopes refuse a write themselves, and name the writers.
+            // A write is left to the scope check, whose error names the writers.
             (_, Handler::Engine(command), _) if !command.is_write() => {
                 let mut keys = Vec::new();
                 push_keys(command, args, &mut keys);
@@ -395,7 +395,7 @@ impl Shard {
         true
     }
 
-    /// A session waits no more: its blocking request must not take an element that nobody will get.
+    /// Cancels a session's forwarded blocking request, so that it does not pop an element that nobody would receive.
     pub(in crate::exec) fn cancel_forwarded_wait(&mut self, session: &mut Session) {
         if let (Some((hop, _)), Some(scoping)) = (session.forwarded.pending, &mut self.scopes)
             && session.forwarded.is_blocking
@@ -434,7 +434,7 @@ fn note_forwarded(session: &mut Session, kind: Kind, args: Args<'_>, hop: Hop) {
     match kind {
         Kind::Write | Kind::BlockingWrite => forwarded.note_write(WrittenAt::There(hop)),
         Kind::Wait => forwarded.note_wait(),
-        // A watch over a link that was lost stays, so that the transaction fails.
+        // A watch whose link was lost is not replaced, so that the transaction still fails.
         Kind::Watch if forwarded.watch.is_none() => {
             (forwarded.watch, forwarded.watched_key) = (Some(hop), args.at(1).to_vec());
         }

@@ -41,7 +41,8 @@ impl Shard {
         }
     }
 
-    /// Whether even a waiter with one store is an ordered one: its reply has a place among messages, or serving it may unblock others.
+    /// Whether a blocked client needs the permit even for one store: its reply must be ordered among messages, or
+    /// serving it may unblock others.
     pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
         self.shards() > 1 && (session.is_listening() || command.kind() == Kind::Transfer)
     }
@@ -125,7 +126,7 @@ impl Shard {
         true
     }
 
-    /// Once a cron: lets waiters run again for which pending entries of this shard's streams have become idle.
+    /// Retries the blocked stream readers for which pending entries have become idle enough to claim. The cron calls this.
     pub(crate) fn wake_claimers(&mut self) {
         let (id, now) = (self.env.id(), self.env.now());
         let store = self.own_store();
@@ -134,7 +135,7 @@ impl Shard {
             .postpone_ready_keys(keys.into_iter().map(|key| (id, key)).collect());
     }
 
-    /// False if a waiter needs a store that is out of reach.
+    /// Serves the clients blocked on one key. Returns false if one of them needs a store that the unit cannot latch.
     fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
         let (store, now) = (self.stores.get(id), self.env.now());
         store.keyspace.select(key.database);
@@ -166,7 +167,7 @@ impl Shard {
         }
     }
 
-    /// A waiter's request without the keys that are out of reach, if it has any.
+    /// A blocked request without the keys whose stores the unit cannot latch, if it has such keys.
     fn narrow_request(&self, waiter: &BlockedRequest) -> Option<RequestBuffer> {
         if waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
             return None;

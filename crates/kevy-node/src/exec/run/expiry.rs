@@ -1,4 +1,4 @@
-//! Active expiry: the owner of a store removes the keys whose time has come.
+//! Active expiry: the owner of a store removes the keys that have expired.
 
 use crate::clients::Asker;
 use crate::metrics::latency::Event;
@@ -9,10 +9,10 @@ use kevy_engine::keyspace::ExpiryMode;
 pub const EXPIRED_PER_TURN: usize = 200;
 
 impl Shard {
-    /// Removes keys whose time has come. If more are due it goes on in the next turn, with a budget that grows with the writes
+    /// Removes keys that have expired. If more are due it goes on in the next turn, with a budget that grows with the writes
     /// in between, so that no load outruns it.
     pub(crate) fn expire(&mut self) {
-        // A change of role latches every store after it has been published, so the latch comes first.
+        // Latch before reading the role: a change of role is published first, and then latches every store.
         self.own_store();
         self.stores.refresh_admission();
         if self.is_closed() || self.is_shutting_down() || self.expiry_mode() == ExpiryMode::Hide {

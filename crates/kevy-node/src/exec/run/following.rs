@@ -12,7 +12,7 @@ use kevy_proto::domain::Note;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// After so much time for the member a turn takes no further step. The log is written several times a turn, and each would allow one.
+/// The time budget of one turn for scope replication. Without it, each of the turn's several log writes would allow another step.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
 /// A shard that has latched all stores.
@@ -116,7 +116,7 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// The permit is held and the queues have run, so no batch pins an epoch.
+    /// Logs all pending commits. No batch pins an epoch, since the permit is held and the queues have run.
     fn log_commits(&mut self) -> bool {
         let Shard {
             env,
@@ -138,7 +138,7 @@ impl kevy_member::group::Host for Lent<'_> {
     }
 
     fn log_record(&mut self, note: &Note, entry: &Bytes) -> Option<u64> {
-        // Earlier commits may have the same keys.
+        // Earlier commits are logged first, because they may touch the same keys.
         self.log_commits();
         let shard = &mut *self.0;
         let (epoch, offset) =

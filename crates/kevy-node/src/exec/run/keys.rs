@@ -130,7 +130,7 @@ impl Shard {
         ran
     }
 
-    /// Runs a command on a store for which it is settled whether effects are wanted.
+    /// Runs a command and records its effects. The caller has already switched effects on or off for the store.
     #[inline]
     pub(in crate::exec) fn run_and_record(
         &mut self,
@@ -153,7 +153,7 @@ impl Shard {
         }
     }
 
-    /// Leaves the effects to be recorded, and in `asker` their cause.
+    /// Runs a command without recording its effects. `asker` is left as the connection that caused them.
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
     pub(in crate::exec) fn call_engine(
@@ -229,7 +229,8 @@ impl Shard {
             end(out.len());
         }
         if keyspace.has_events() || !effects.is_empty() {
-            // The only effects of `MGET` are those of expiry.
+            // The only effects of `MGET` are expirations. The client did not cause them, so `asker` is cleared and
+            // `NOLOOP` does not hide their invalidations.
             let asker = std::mem::take(&mut self.exec.asker);
             self.record_effects(id);
             self.exec.asker = asker;

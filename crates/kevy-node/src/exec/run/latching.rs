@@ -84,7 +84,7 @@ impl Shard {
         Ok(())
     }
 
-    /// This shard's store comes first: the other owners run their queues meanwhile.
+    /// Latches all stores, this shard's first, so that the other shards can run their own queues meanwhile.
     fn latch_every_store<E>(
         &mut self,
         latch: impl Fn(&mut Self, ShardId) -> Result<(), E>,
@@ -191,10 +191,11 @@ impl Shard {
             && self.latch_every_store(latch).is_ok()
     }
 
-    /// The latches are held: fixes the unit's place in the order, its time and what is allowed. False if that needs the permit.
+    /// Begins a unit on the latched stores: fixes its place in the order, its time and what it may do. Returns false if
+    /// that needs the permit.
     #[inline]
     pub(in crate::exec) fn begin_unit(&mut self) -> bool {
-        // Read the clock before the queues: a batch that is not found there has no earlier time.
+        // The clock is read before the queues, so a batch that is queued afterwards cannot have an earlier time.
         self.env.set_unix(self.stores.time());
         if self.shared.queues.has_parts(self.stores.held()) && !self.catch_up() {
             return false;
@@ -210,7 +211,7 @@ impl Shard {
         }
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
         if held.len() > 1 && !self.stores.has_permit() {
-            // If all queues are found empty afterwards, that moment is the unit's place, and no batch has to be kept out.
+            // If all queues are empty after these parts have run, the unit is ordered at that moment and needs no permit.
             held.iter().for_each(|id| self.run_parts(*id));
             self.env.set_unix(self.stores.time());
             if !self.shared.queues.has_parts(&held) {

@@ -81,13 +81,13 @@ impl Shard {
         }
         Encoder::new(reply, session.client.version).array(queue.len());
         let (index, reply_number) = (self.metrics.current_command(), session.begin_reply());
-        // Tells commands that they cannot wait.
+        // This state tells the queued commands that they must not block.
         session.state = State::Blocked;
         let mut questions = VecDeque::new();
         for queued in queue.iter() {
             questions.extend(self.run_queued(session, queued, reply));
             if self.exec.is_stopped {
-                // A script was abandoned, and with it all that came before.
+                // A shutdown has abandoned a script, which discards the whole transaction.
                 questions.clear();
                 reply.clear();
                 Encoder::new(reply, session.client.version).error(&STOPPING);

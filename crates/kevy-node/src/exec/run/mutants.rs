@@ -10,7 +10,7 @@ use kevy_proto::resp::{Args, Encoder};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long a mutant keeps an epoch: as long as a thread may be off its core.
+/// How long a mutant keeps an epoch pinned. It models a thread that is descheduled.
 const PIN_TIME: Duration = Duration::from_millis(10);
 
 /// What a mutant keeps between turns.

@@ -20,7 +20,7 @@ pub(crate) const BATCH_KEYS: usize = Keyspace::PREFETCHED_KEYS;
 const COMMAND_KEYS: usize = 512;
 /// A write with up to this many arguments has too few keys to overlap their cache misses by itself.
 const SHORT_WRITE_ARGUMENTS: usize = 17;
-/// With fewer keys in the process, they are in the cache anyway.
+/// Prefetching is off below this many keys in the process, since they fit in the CPU cache.
 const FEWEST_KEYS: usize = 8192;
 /// The first request of a connection is looked at only if it has no more arguments.
 const MOST_ARGUMENTS: usize = 64;
@@ -99,7 +99,7 @@ impl Prefetcher {
         }
     }
 
-    /// Hints for the next `count` keys. They fit as long as only `MGET` has run since they were prefetched.
+    /// Takes the prefetched table positions of the next `count` keys. They stay valid while only `MGET` runs.
     #[inline]
     pub(super) fn take_hints(&mut self, count: usize) -> &[Prefetch] {
         let first = self.used;
@@ -107,7 +107,7 @@ impl Prefetcher {
         self.found.get(first..).unwrap_or_default()
     }
 
-    /// Takes the steps after the first, each for all keys.
+    /// Runs the remaining prefetch stages, each for all keys before the next.
     fn finish(&mut self, stores: &Stores) {
         if let [id] = *stores.held() {
             let keyspace = &stores.latched(id).keyspace;
@@ -236,7 +236,7 @@ impl Shard {
 
     /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
     pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
-        // The keys of other stores are then prefetched by whoever runs their parts.
+        // In these cases only the own store is prefetched. The shards that run the other parts prefetch theirs.
         let only = (self.is_gathering() || self.has_many_active()).then(|| self.env.id());
         if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() {
             return;

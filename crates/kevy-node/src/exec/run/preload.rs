@@ -1,4 +1,5 @@
-//! What a server begins with beside its settings. Without a log, shard 0 takes keys before its first turn, while no other shard can reach a store.
+//! Loads initial keys and libraries into a server without a log. Shard 0 does it before its first turn, when no other
+//! shard can reach a store.
 
 use crate::shard::Shard;
 use kevy_engine::keyspace::Detached;

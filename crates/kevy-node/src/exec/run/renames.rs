@@ -27,7 +27,7 @@ use std::time::Duration;
 const STAGING_SESSIONS: usize = 4;
 /// How many renames of one `EXEC` or script are staged.
 pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
-/// How often a staging begins. A value that is replaced again and again is then logged whole.
+/// How often staging a value is attempted. A value that keeps being replaced is then logged in one piece.
 const ATTEMPTS: u32 = 3;
 /// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
 const UNSETTLED_PIECES: usize = 4;
@@ -49,20 +49,20 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The epochs of its last pieces.
+    /// The epochs in which the session's latest pieces were logged.
     pieces: VecDeque<u64>,
     replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
 }
 
-/// Where a piece lies for replicas and followers.
+/// The position of a staged piece in the streams to replicas and followers.
 #[derive(Debug)]
 struct Piece {
-    /// The end of the stream just before it.
+    /// The stream offset just before the piece.
     offset: u64,
     epoch: u64,
     scopes: ScopeSet,
-    /// The end of its scope, which is known once the epoch is logged.
+    /// The position in the scope's feed after the piece, known once its epoch is logged.
     written: OnceCell<Written>,
 }
 
@@ -144,6 +144,7 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> bool {
+        // A request that has already waited for its staging must not wait again.
         let admitted = &mut self.exec.renames.admitted;
         if admitted.take_if(|id| *id == session.id).is_some() || !self.durability.has_log() {
             return false;
@@ -155,6 +156,7 @@ impl Shard {
             if renames.len() < RENAMES_PER_REQUEST {
                 let found = self.commands.found(queued.index);
                 let args = queued.request.args();
+                // A queued `SELECT` changes the database of the renames after it.
                 if found.handler.kind() == Kind::Select {
                     database = database_below(args.at(1), self.env.databases()).unwrap_or(database);
                 }
@@ -309,6 +311,7 @@ impl Shard {
         let is_due = waiter.rests_until <= self.env.now().monotonic
             && self.has_room_for_piece(&waiter)
             && !self.waits_for_replicas(&mut waiter);
+        // If staging is no longer allowed, the wait ends and the request takes the normal path.
         let is_over = !self.may_stage() || (is_due && self.stage_pieces(&mut waiter));
         self.stores.release();
         if !is_over {
@@ -318,6 +321,7 @@ impl Shard {
         if let Some(session) = self.clients.session_of(waiter.connection) {
             session.may_batch = false;
         }
+        // `admitted` keeps the request from being staged again while its session resumes.
         self.exec.renames.admitted = Some(waiter.connection);
         self.unpark(waiter.slot);
         self.exec.renames.admitted = None;
@@ -337,7 +341,7 @@ impl Shard {
                 is_ready = false;
                 break;
             }
-            // A piece is a write to its scope. The request gets the same refusal.
+            // Staging a piece writes to the key's scope. If the scope refuses that, it refuses the request too.
             let admitted = self.admit_keys(rename.command, rename.request.args());
             if admitted.is_err() {
                 return true;
@@ -384,7 +388,7 @@ impl Shard {
         is_latched && !self.is_closed() && self.may_stage()
     }
 
-    /// Returns whether there is nothing left to wait for.
+    /// Logs the next piece of a value. Returns whether the rename need not wait any longer.
     fn stage_piece(
         &mut self,
         rename: &mut Rename,
@@ -424,7 +428,7 @@ impl Shard {
         false
     }
 
-    /// Tells the stagings of a latched store of the effects collected.
+    /// Passes the collected effects to the staged renames of a latched store, whose values they may change.
     #[cold]
     pub(in crate::exec) fn note_for_stagings(&mut self, id: ShardId) {
         let forgets = self.env.is_mutant(Mutation::UnstagedChanges);

@@ -14,7 +14,7 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pieces of one session that some replica lacks.
 #[derive(Debug)]
 pub(in crate::exec) struct ReplicaWindow<P> {
-    /// Bounded by half of a backlog's bytes.
+    /// The unacknowledged pieces, which add up to at most half of the backlog's size.
     pieces: VecDeque<Piece<P>>,
     bytes: usize,
     /// A replica was too slow, and is no longer waited for.
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_follow_the_acknowledgements() {
+    fn each_acknowledgement_admits_one_more_piece_of_a_large_value() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         assert_eq!(admitted(&mut window, &mut progress, 0), 8);
         progress.slowest = 3;
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_replica_gets_half_a_backlog_and_is_then_given_up() {
+    fn the_window_stops_waiting_for_a_silent_replica_after_half_a_backlog() {
         let (mut window, mut progress) = (ReplicaWindow::new(), StreamProgress::default());
         let times = [0, 199, 200, 400, 600, 9_999, 10_000];
         let counts = times.map(|millis| admitted(&mut window, &mut progress, millis));

@@ -22,7 +22,7 @@ impl Shard {
         (self.env.settings().cluster.local_scan || self.env.is_node_local()).then_some(id)
     }
 
-    /// A step in one store, after whose last key the scan is over.
+    /// Runs one `SCAN` step that covers a single store.
     fn scan_store(&mut self, id: ShardId, call: Call<'_>, out: &mut BytesMut) -> Ran {
         let mut request = RequestBuffer::from_slices([call.args.at(0)]);
         match read_cursor(call.args.at(1)) {

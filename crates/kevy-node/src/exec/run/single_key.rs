@@ -1,4 +1,4 @@
-//! The short path for a request that runs directly: one key, from a session in no special state.
+//! The fast path for a request that runs directly: one key, from a session in no special state.
 //!
 //! What [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) ask about each request is asked once for a unit. Requests that
 //! follow each other to one store run as one unit, unless something has to happen between them. Whatever is unusual is left to the
@@ -16,7 +16,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
 impl Shard {
-    /// Runs the requests at the front of `window` that the short path takes. Returns where in `input` the last of them ends.
+    /// Runs the requests at the front of `window` that the fast path takes. Returns where in `input` the last of them ends.
     #[inline]
     pub(in crate::exec) fn run_single_keys(
         &mut self,
@@ -54,7 +54,7 @@ impl Shard {
             && !self.stores.ordered_keys().any()
     }
 
-    /// Whether a request to the latched store is not refused, better left to the owner, or to be announced as long work.
+    /// Whether a request can take the fast path: it is not refused, not better run by the store's owner, and not long work.
     #[inline(never)]
     fn is_quick_and_admitted(
         &mut self,

@@ -1,4 +1,4 @@
-//! The unit at work and its end: effects are committed, and latches released.
+//! The state of the running unit, and its end, which commits the effects and releases the latches.
 
 use crate::clients::Selection;
 use crate::shard::Shard;
@@ -13,19 +13,19 @@ const UNREPLICATED: ErrorReply = ErrorReply::text(
     "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
 );
 
-/// What is known of the unit at work.
+/// The state of the running unit.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::exec) struct Unit {
     /// The stores that it is known to need, in any order and perhaps repeated.
     pub(in crate::exec) wanted: Vec<ShardId>,
-    /// What its output has to wait for.
+    /// The writes that the unit's replies have to wait for.
     pub(in crate::exec) dependencies: Dependencies,
     /// `maxmemory` was exceeded when it began, and nothing could be evicted.
     pub(in crate::exec) is_out_of_memory: bool,
     /// The unit has run a write command, so its reply waits for the followers of scopes.
     pub(in crate::exec) has_written: bool,
-    /// The database of the command at work.
+    /// The database of the running command.
     pub(in crate::exec) selection: Selection,
     /// `CLIENT NO-TOUCH`.
     pub(in crate::exec) no_touch: bool,
@@ -59,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Takes what keep-alives have added to leases that have run out.
+    /// Extends expired leases by what keep-alives have renewed in the meantime.
     fn extend_leases(&mut self) {
         let mut is_extended = false;
         let extend = |end| {
@@ -118,7 +118,7 @@ impl Shard {
         self.post_mail(&dependencies);
     }
 
-    /// Posts the mail of the unit at work, ahead of that of the batches which are queued behind it.
+    /// Posts the mail of the running unit, ahead of that of the batches which are queued behind it.
     #[inline]
     pub(in crate::exec) fn post_mail(&mut self, dependencies: &Dependencies) {
         if self.clients.has_outgoing_mail() {
@@ -255,7 +255,7 @@ impl Shard {
         if self.commit_as_mutant() {
             return;
         }
-        // The epoch is read before the queues: a batch that is not found there pins no earlier one.
+        // The epoch is read before the queues, so a batch that is queued afterwards cannot pin an earlier one.
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {
             self.stores.number_barriers();

@@ -29,10 +29,10 @@ const BYTES_PER_TURN: usize = 128 * 1024;
 /// Commands that change nothing that kevy has.
 const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
-/// What is kept from one piece of work to the next.
+/// The state for applying the stream of a Redis primary.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Applier {
-    /// The unit at work is the primary's.
+    /// The running unit applies commands from the primary.
     pub(in crate::exec) is_at_work: bool,
     /// The stream's `SELECT`. It outlasts a partial resync.
     database: u32,

@@ -1,4 +1,4 @@
-//! What a running script asks of its shard: `redis.call` and its kin.
+//! The services that a shard gives a running script, such as `redis.call`.
 
 use super::run::Run;
 use crate::clients::NO_SLOT;
@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(super) const NOT_ALLOWED: ErrorReply =
     ErrorReply::text("ERR This Redis command is not allowed from script");
 
-/// A script at work on its shard.
+/// A running script on its shard.
 pub(super) struct Active<'a, 'b> {
     pub(super) shard: &'a mut Shard,
     pub(super) run: Run<'b>,

@@ -35,7 +35,7 @@ pub(in crate::exec) struct ForeseenCall {
 struct DryRun<'a> {
     shard: &'a mut Shard,
     database: u32,
-    /// The reply to a command that is skipped.
+    /// The reply that the dry run assumes for a skipped write.
     guess: i64,
     calls: usize,
     renames: Vec<ForeseenCall>,
@@ -62,7 +62,8 @@ impl Shard {
         if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.kind(), args) {
             renames = self.dry_run((vm, &code), database, args, 1);
             if !renames.is_empty() {
-                // Staging in vain would delay every call of the script, so a rename must not depend on what is guessed.
+                // Run again with another assumed reply, and keep only the renames that both runs make. Needless staging
+                // would delay every call of the script.
                 let others = self.dry_run((vm, &code), database, args, 0);
                 renames.retain(|call| others.iter().any(|other| call.is(other)));
             }
@@ -140,6 +141,7 @@ impl DryRun<'_> {
                     && !command.flags.contains(Flags::RUNS_SCRIPT)
                     && let Reach::One(id) = shard.plan(command, args) =>
             {
+                // Reads of one store really run, so that the script takes the branches of the real run.
                 let keyspace = shard.stores.get(id).database(self.database);
                 return keyspace.unobserved(|keyspace| {
                     let mut context = Context {

@@ -15,7 +15,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use std::time::Duration;
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-/// A script at work.
+/// A running script.
 #[derive(Debug)]
 pub(super) struct Run<'a> {
     pub(super) code: &'a Code,
@@ -113,6 +113,7 @@ impl Shard {
     /// Checks that the script's flags allow it to run now. Returns whether it is read-only.
     fn check_code(&mut self, code: &Code, command: &Command) -> Result<bool, ErrorReply> {
         let is_read_only = command.flags.contains(Flags::READONLY);
+        // A script without a shebang declares nothing, so its commands are checked one by one.
         let Some(flags) = code.flags() else {
             return Ok(is_read_only);
         };
@@ -129,6 +130,7 @@ impl Shard {
                 "ERR Can not execute a script with write flag using *_ro command.",
             ));
         }
+        // In a batch, the sending shard has already made this check.
         if !self.exec.unit.is_admitted
             && let Some(refusal) = self.refusal(Intent::Write)
         {

@@ -186,7 +186,7 @@ fn script_flush(
     ok(session, reply)
 }
 
-/// There is no debugger.
+/// `SCRIPT DEBUG`. kevy has no Lua debugger.
 fn script_debug(
     _: &mut Shard,
     session: &mut Session,

@@ -1,4 +1,4 @@
-//! How a change goes on when the other node has answered.
+//! Continues a role change (`REPLICAOF` or `FAILOVER`) once the server that it names has replied.
 
 use super::{ELECTED, Fence, Next, Step, address};
 use crate::base::Env;
@@ -10,7 +10,7 @@ use kevy_proto::replication::Epoch;
 use kevy_replicate::psync::{Identity, identify};
 
 impl Replication {
-    /// What the other node has answered.
+    /// Handles the reply of the server that a role change has queried.
     pub(in crate::replication) fn take_node_answer(
         &mut self,
         env: &Env,

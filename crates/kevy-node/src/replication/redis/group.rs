@@ -1,4 +1,4 @@
-//! The link of an elected primary, which the next one takes up with a full sync.
+//! An elected primary's link to a Redis. After a failover, the next primary resumes it with a full sync.
 
 use crate::replication::cut_over::{group_branch, is_linked};
 use crate::replication::events::Event;

@@ -17,7 +17,7 @@ const UNLOGGED_UNITS: usize = 64;
 const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
 
 impl Replication {
-    /// Does what the link wants done, but for applying.
+    /// Carries out the effects of the link's state machine. Commands are applied elsewhere.
     pub(crate) fn drive_redis(&mut self, cx: &mut Context<'_>) {
         let now = cx.env.now().monotonic;
         self.end_late_field_lookup(cx.env);
@@ -62,6 +62,7 @@ impl Replication {
                 psync.halt(reason, now);
             }
         }
+        // The link has abandoned the snapshot, so the spooled part is useless.
         if let Some(psync) = self.redis.as_deref_mut().and_then(Redis::psync_mut)
             && !(self.spool.is_idle() || psync.is_loading() || psync.is_installing())
         {
@@ -189,7 +190,7 @@ impl Replication {
         redis.unlogged.push_back((offset, commits));
     }
 
-    /// So many keys of the snapshot are loaded; whether those are all.
+    /// Records how many keys of the snapshot are loaded, and whether loading is complete.
     pub(crate) fn note_loaded_keys(&mut self, env: &mut Env, keys: u64, is_whole: bool) {
         let Some(redis) = &mut self.redis else {
             return;

@@ -34,7 +34,7 @@ pub(crate) struct Link {
     pub(super) member: usize,
     pub(super) address: String,
     pub(super) slot: Option<Slot>,
-    /// Its client is gone. It ends once the member has run what was sent.
+    /// The client has disconnected. The link ends once the member has run what was sent.
     pub(super) is_orphan: bool,
     output: BytesMut,
     /// Requests wait here until the member has answered the greeting, so that a failure before then has a known outcome.
@@ -84,7 +84,7 @@ impl Link {
         }
     }
 
-    /// Queues a request. Its reply is the client's of that number, or is dropped.
+    /// Queues a request. Its reply goes to the client under the given request number, or is dropped without one.
     pub(crate) fn send(&mut self, words: &[&[u8]], reply: Option<u64>) {
         let out = self.held.as_mut().unwrap_or(&mut self.output);
         encode_request(words.iter().copied(), out);
@@ -111,7 +111,7 @@ impl Link {
         }
     }
 
-    /// Makes sure that the member has a script, which the client may have loaded only here. Unless it `is_forced`, once is taken to be enough.
+    /// Loads a script on the member, since the client may have loaded it only here. It is sent once per link unless `is_forced`.
     pub(crate) fn load_script(&mut self, digest: [u8; 40], source: &[u8], is_forced: bool) {
         if self.scripts.len() >= LOADED_SCRIPTS {
             self.scripts.clear();
@@ -145,8 +145,8 @@ impl Link {
         }
     }
 
-    /// Before `WATCH` or `MULTI`: ends watches that the client has given up, unless it `keeps` them. `will_watch`: there are some
-    /// after the next request.
+    /// Before `WATCH` or `MULTI`, ends stale watches on the member unless the client `keeps` them. `will_watch` says
+    /// whether the next request leaves any.
     pub(crate) fn settle_watches(&mut self, keeps: bool, will_watch: bool) {
         if std::mem::replace(&mut self.is_watching, will_watch) && !keeps {
             self.send(&[b"UNWATCH"], None);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_matched_in_order_however_they_are_cut() {
+    fn replies_are_matched_to_requests_in_order_however_the_input_is_split() {
         let bytes = b"+OK\r\n%1\r\n+proto\r\n:3\r\n:1\r\n$1\r\n1\r\n";
         for size in 1..bytes.len() {
             let (mut link, mut replies) = (link(), VecDeque::new());

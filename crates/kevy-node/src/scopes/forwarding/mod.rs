@@ -11,7 +11,7 @@ use crate::base::{Env, Mutation, Slot};
 use kevy_proto::ids::ConnectionId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Numbers of these connections have this bit and none above it.
+/// The highest bit in the number of a forwarding connection.
 const FORWARDING: u64 = 1 << 60;
 /// How many connections are being made at once, to one member and to all. The host has few places
 /// for that, which peers need too.
@@ -31,7 +31,7 @@ pub(crate) struct Forwarding {
     by_slot: BTreeMap<Slot, u64>,
     /// Links that are still to be connected.
     waiting: VecDeque<u64>,
-    /// Those that the host is connecting, with their members.
+    /// The links that the host is connecting, each with its member.
     connecting: BTreeMap<u64, usize>,
     last_number: u64,
     replies: VecDeque<Relayed>,
@@ -110,7 +110,7 @@ impl Forwarding {
         link.fail(was_sent, &mut self.replies);
     }
 
-    /// Ends the links to members that are not up: nothing else may ever end them.
+    /// Closes the links to members that are down, which might otherwise stay open for ever.
     pub(crate) fn abandon_silent(&mut self, env: &mut Env, is_up: impl Fn(usize) -> bool) {
         let silent = self.links.iter().filter(|(_, link)| !is_up(link.member));
         for number in silent.map(|(number, _)| *number).collect::<Vec<_>>() {

@@ -20,7 +20,7 @@ pub(super) fn attend<H: Host + 'static>(
     shard.set_attendant(move |shard| {
         // The buffer is allocated only now, since most shards never meet a slow script.
         buffer.resize(READ_BUFFER_BYTES, 0);
-        // The session at work is out of the table: its output keeps its place until it is back.
+        // The session that runs the script is not in the table, so it stays queued for output until it returns.
         let announced: Vec<Slot> =
             std::iter::from_fn(|| shard.env.sockets().poll_output()).collect();
         let (present, at_work): (Vec<Slot>, _) = announced.into_iter().partition(|slot| {

@@ -1,4 +1,4 @@
-//! The steps of jobs that concern files.
+//! The file operations of saves and log switches.
 
 use super::{Job, Step};
 use crate::durability::{Dump, Listing, SWITCHED_FILE, UNFINISHED_FILE};
@@ -33,7 +33,7 @@ impl DumpFile {
     }
 }
 
-/// Without its layout a log does not count. The same step marks what is left of it as unfinished work.
+/// The steps that invalidate a log by removing its layout file, and mark its remaining files as unfinished work.
 pub(super) fn retirement(listing: &Listing) -> Vec<Step> {
     let to = UNFINISHED_FILE.to_owned();
     let rename = Step::File(LAYOUT_FILE.into(), DiskAction::Rename { to });
@@ -119,7 +119,7 @@ impl Shard {
         Ok(true)
     }
 
-    /// Walks, and writes what there is. Says whether all of the dump is with the host.
+    /// Advances the dump and writes its output. Returns whether all of it has been passed to the host.
     pub(super) fn write_dump(&mut self, job: &mut Job) -> bool {
         let Some(file) = &mut job.dump else {
             return true;
@@ -192,7 +192,7 @@ impl Shard {
         None
     }
 
-    /// The new log is a generation of its own. Whatever the directory held counts until the layout is replaced.
+    /// Plans a new log under a new generation number. The directory's old contents stay valid until the layout file is replaced.
     pub(super) fn plan_log(&mut self) -> Result<Vec<Step>, String> {
         let listing = self.claim_directory()?;
         let names = listing.names.iter();
@@ -211,7 +211,7 @@ impl Shard {
             create(UNFINISHED_FILE),
             create(SWITCHED_FILE),
             Step::All(KeepPhase::BeginLog { generation, run }),
-            // Only now does every shard log what it writes to the stores of others.
+            // The snapshot comes after all shards have begun to log, since any of them can write to any store.
             Step::Snapshots,
             Step::File(LAYOUT_FILE.into(), DiskAction::Replace(layout.into())),
             Step::AdoptLog,

@@ -20,7 +20,7 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// The jobs of the process.
+/// Runs the saves and log switches of the process, one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Keeper {
     job: Option<Job>,
@@ -33,7 +33,8 @@ pub(super) struct Keeper {
     is_disk_busy: bool,
     /// No save point counts before this, after a failure.
     retry_at: Instant,
-    /// The last generation that this process has begun. Hosts keep files open by name, so none is used twice.
+    /// The highest generation number of log files that this process has used. Numbers are never reused, because hosts
+    /// cache open files by name.
     generation: u64,
 }
 
@@ -54,14 +55,14 @@ struct Job {
 
 #[derive(Debug)]
 enum Step {
-    /// Every shard does this.
+    /// Every shard runs this phase.
     All(KeepPhase),
     File(String, DiskAction),
     BeginDump,
     WriteDump,
-    /// The layout goes, since the dump is newer.
+    /// Remove the log's layout file, since the dump is newer.
     RetireLog,
-    /// Files of shards that do not count are removed.
+    /// Remove the log files that the layout does not name.
     Sweep,
     /// Adds the steps that begin a log.
     PlanLog,
@@ -108,7 +109,7 @@ impl Keeper {
 
     fn start(&mut self, file: &str, action: DiskAction) {
         self.is_disk_busy = true;
-        // A server with scopes always has a log that stays on, so their task is free here.
+        // The disk task of scopes is free here, since a server with scopes never saves dumps or switches its log.
         self.operation = Some(DiskOperation {
             task: DiskTask::Scopes,
             file: file.into(),
@@ -179,7 +180,7 @@ impl Shard {
         Ok(None)
     }
 
-    /// Gives up the remaining steps for those that undo the job. A failure of these only ends it.
+    /// Replaces a failed job's remaining steps by those that undo it. If one of these fails too, the job just ends.
     fn fail_job(&mut self, job: &mut Job, fault: String) {
         job.dump = None;
         let is_log_on = job.request == KeepRequest::Log(true);
@@ -258,7 +259,7 @@ impl Shard {
         dump
     }
 
-    /// All stores are latched.
+    /// The total change count of all stores, which must be latched.
     pub(super) fn changes_of_all_stores(&mut self) -> u64 {
         let ids = self.env.all_shards();
         ids.map(|id| self.stores.get(id).changes()).sum()

@@ -7,7 +7,7 @@ use crate::exec::{Answer, ControlMessage, KeepPhase, KeepRequest, Message, Query
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
 
-/// Writes pause while the log ends.
+/// The steps that close the log. Writes are paused during them.
 pub(super) fn end_of_log() -> impl Iterator<Item = Step> {
     [
         Step::All(KeepPhase::Pause),
@@ -40,7 +40,7 @@ impl Shard {
         self.drive_keeper();
     }
 
-    /// Why a log that is being switched on will not come to count. A log that fails would retry for ever.
+    /// The fault that makes switching the log on fail, if any. The log itself would retry for ever.
     pub(super) fn fault_of_new_log(&mut self, job: &Job) -> Option<String> {
         let is_beginning = job.request == KeepRequest::Log(true)
             && job.fault.is_none()

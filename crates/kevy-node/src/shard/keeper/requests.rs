@@ -1,4 +1,4 @@
-//! How jobs come about: commands, save points and signals.
+//! Starts saves and log switches, on commands, save points and signals.
 
 use super::{Job, Step, phases};
 use crate::base::Caller;
@@ -22,7 +22,7 @@ impl Shard {
         self.durability.saving().directory.get_or_init(|| directory);
     }
 
-    /// On shard 0: wants a job. `caller` is told how it has ended.
+    /// Queues a save or a log switch on shard 0. `caller` gets its result.
     pub(in crate::shard) fn request_job(&mut self, request: KeepRequest, caller: Option<Caller>) {
         let is_shutting_down = self.is_shutting_down();
         let keeper = &mut self.lifecycle.keeper;

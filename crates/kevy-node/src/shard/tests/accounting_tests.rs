@@ -155,7 +155,7 @@ fn short_strings_and_their_deadlines_are_counted_and_freed_as_they_go() {
 }
 
 #[test]
-fn what_a_client_makes_the_server_keep_is_counted_and_freed() {
+fn memory_held_for_a_client_is_counted_and_freed() {
     let (kill, keys) = (
         "CLIENT KILL SKIPME yes",
         filled("K", 10_000, 1, 1).join(" "),
@@ -183,7 +183,7 @@ fn what_a_client_makes_the_server_keep_is_counted_and_freed() {
 }
 
 #[test]
-fn a_large_request_leaves_nothing_behind() {
+fn the_memory_of_a_large_request_is_freed_afterwards() {
     let keys = filled("K", 100_000, 1, 1).join(" ");
     for request in [
         format!("MGET {keys}"),

@@ -100,7 +100,7 @@ fn a_request_that_was_blocked_is_logged_when_it_is_served() {
 }
 
 #[test]
-fn slow_log_and_latency_refuse_in_the_words_of_redis() {
+fn slowlog_and_latency_errors_match_redis() {
     let mut process = Process::new(2, 33);
     let client = process.connect(0, 0, Door::Main);
     let get =

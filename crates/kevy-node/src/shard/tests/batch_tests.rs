@@ -71,7 +71,7 @@ fn random_request(rng: &mut Rng) -> String {
 }
 
 #[test]
-fn batches_reply_and_count_as_one_shard_does() {
+fn batched_requests_give_the_same_replies_and_statistics_as_a_single_shard() {
     for seed in 0..20 {
         let mut rng = Rng::from_seed(seed);
         let mut lines = Vec::new();
@@ -120,7 +120,7 @@ fn the_owner_runs_a_long_pipeline_while_the_sender_serves_others() {
 }
 
 #[test]
-fn a_unit_runs_the_parts_that_are_queued_before_it() {
+fn a_multi_key_command_sees_the_batches_queued_before_it() {
     let (mut process, [client, other], [near, far]) = two_shards();
     process.send(
         client,
@@ -272,9 +272,9 @@ fn maxmemory_refuses_exactly_the_requests_behind_a_large_allocation() {
 }
 
 #[test]
-fn requests_that_are_handed_back_run_although_their_client_has_closed_its_side() {
+fn requests_of_a_rejected_batch_still_run_after_the_client_half_closes() {
     let (mut process, [client, other], [_, far]) = two_shards();
-    // Room for the key, but not for a batch of this length.
+    // The limit leaves room for the key, but not for a batch of this length.
     process.ask(other, "CONFIG SET maxmemory 20kb");
     process.shards[0].expect_reads(100);
     process.send(client, &encode(&vec![format!("INCR {far}"); 200]));
@@ -286,7 +286,7 @@ fn requests_that_are_handed_back_run_although_their_client_has_closed_its_side()
 }
 
 #[test]
-fn batches_go_on_in_a_full_cache() {
+fn requests_are_still_batched_at_maxmemory() {
     let (mut process, [client, _], _) = two_shards();
     process.ask(
         client,

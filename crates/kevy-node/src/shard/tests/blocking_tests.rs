@@ -51,7 +51,7 @@ fn pair(key: &str, element: &str) -> String {
     format!("*2\r\n{}{}", bulk(key), bulk(element))
 }
 
-/// Every waiter's shard against every owner of its key.
+/// Runs a test for every combination of the blocked client's shard and the key's shard.
 fn everywhere(seed: u64, test: impl Fn(&mut Process, Client, Client, u16, u16)) {
     for shards in 1..4 {
         for home in 0..shards {
@@ -193,7 +193,7 @@ fn blocking_commands_do_not_block_within_multi() {
 }
 
 #[test]
-fn waiting_ends_in_time_and_the_pipeline_goes_on() {
+fn a_blocking_command_times_out_and_the_pipeline_continues() {
     everywhere(44, |process, client, other, owner, shards| {
         let k = key_on("k", owner, shards);
         for request in [
@@ -314,7 +314,7 @@ fn keys_created_without_a_push_wake_blocked_clients() {
 }
 
 #[test]
-fn moves_wake_those_that_wait_for_their_destination() {
+fn a_list_move_wakes_clients_blocked_on_its_destination() {
     everywhere(48, |process, first, other, owner, shards| {
         let keys: Vec<String> = (0..4)
             .map(|n| key_on(&format!("k{n}-"), (owner + n) % shards, shards))
@@ -445,7 +445,7 @@ fn a_disconnected_blocked_client_pops_nothing() {
 }
 
 #[test]
-fn unblock_ends_a_wait_as_asked() {
+fn client_unblock_ends_a_wait_with_a_timeout_or_an_error() {
     everywhere(52, |process, client, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let id = process.shards[usize::from(client.0)]

@@ -7,7 +7,7 @@ use crate::settings::AppendFsync;
 
 #[test]
 fn a_read_does_not_show_a_write_before_it_is_logged() {
-    // The first takes the path of commands with one key.
+    // `GET` takes the single-key fast path, and `EXISTS` the general one.
     for (read, reply) in [("GET a", "$1\r\n1\r\n"), ("EXISTS a b", ":1\r\n")] {
         for (shards, fsync) in [(1, AppendFsync::Always), (2, AppendFsync::Everysec)] {
             let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 2);

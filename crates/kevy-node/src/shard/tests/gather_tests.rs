@@ -37,7 +37,7 @@ fn answers(shards: u16, seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn patterns_lead_to_keys_of_all_shards() {
+fn sort_patterns_read_keys_of_all_shards() {
     let alone = answers(1, 3);
     assert_eq!(alone[3], "*3\r\n$1\r\n2\r\n$1\r\n3\r\n$1\r\n1\r\n");
     for shards in 2..6 {
@@ -46,7 +46,7 @@ fn patterns_lead_to_keys_of_all_shards() {
 }
 
 #[test]
-fn a_watched_key_that_is_stored_to_is_noticed() {
+fn sort_store_to_a_watched_key_aborts_exec() {
     let mut process = Process::new(4, 9);
     let client = process.connect(0, 0, Door::Main);
     let other = process.connect(1, 0, Door::Main);
@@ -63,7 +63,7 @@ fn a_watched_key_that_is_stored_to_is_noticed() {
 }
 
 #[test]
-fn weights_are_seen_at_one_moment() {
+fn sort_reads_all_weights_atomically() {
     let (up, down) = (
         "*2\r\n$1\r\na\r\n$1\r\nb\r\n",
         "*2\r\n$1\r\nb\r\n$1\r\na\r\n",
@@ -74,7 +74,7 @@ fn weights_are_seen_at_one_moment() {
         let client = process.connect(0, 0, Door::Main);
         let other = process.connect(2, 0, Door::Main);
         process.ask(client, "RPUSH list a b\r\nMSET wa 1 wb 2");
-        // Between the two lies only the change of both weights.
+        // Each `MSET` changes both weights at once, and `SORT` is sent before, between or after them.
         let mut requests = vec![
             (other, &b"MSET wa 4 wb 3\r\n"[..]),
             (other, b"MSET wa 5 wb 6\r\n"),
@@ -104,7 +104,7 @@ fn sort_is_refused_when_out_of_memory() {
 }
 
 #[test]
-fn a_shard_port_redirects_to_the_collection_only() {
+fn sort_on_a_shard_port_redirects_by_the_sorted_key_and_not_by_its_patterns() {
     let mut process = Process::new(2, 13);
     let (here, there) = (key_on("l", 0, 2), key_on("l", 1, 2));
     let client = process.connect(0, 0, Door::Shard(ShardId(0)));

@@ -26,7 +26,7 @@ fn is_blocked(process: &Process, client: Client) -> bool {
     session.is_some_and(Session::is_blocked)
 }
 
-/// Pushers and waiters on all shards; a fresh seed for each.
+/// Runs a test with pushers and blocked clients on all shards, with a new seed each time.
 fn everywhere(test: impl Fn(&mut Process, Client, Client, Client, u16)) {
     for seed in 0..12 {
         for shards in 1..4_u16 {

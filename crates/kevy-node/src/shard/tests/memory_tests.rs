@@ -237,7 +237,7 @@ fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
     };
     assert!(is_read("PING"));
     let touched = (0..400).take_while(|n| is_read(&format!("SETRANGE key:{n} 0 v")));
-    // Half a megabyte, of the keys that the walk has not passed.
+    // Reading stops after about half a megabyte of writes to keys that the snapshot has not reached.
     let touched = touched.count();
     assert!((52..100).contains(&touched), "{touched}");
     durable.run();
@@ -273,7 +273,7 @@ fn a_long_value_is_recovered_from_a_frame_of_its_own() {
 }
 
 #[test]
-fn a_rename_within_a_shard_logs_no_value_and_tells_of_both_keys() {
+fn a_rename_within_a_shard_logs_no_value_and_notifies_for_both_keys() {
     let (settings, disk) = (Settings::default(), MemoryDisk::default());
     let mut durable = Durable::start_with(settings, 2, AppendFsync::Always, disk, 2);
     let [client, watcher, waiter] =

@@ -118,7 +118,7 @@ fn messages_are_published_and_subscribed_to_within_exec() {
 }
 
 #[test]
-fn hello_within_exec_changes_what_follows() {
+fn hello_within_exec_changes_the_protocol_of_later_replies() {
     let mut process = Process::new(2, 23);
     let client = process.connect(0, 0, Door::Main);
     let b = key_on("b", 1, 2);
@@ -127,7 +127,7 @@ fn hello_within_exec_changes_what_follows() {
 }
 
 #[test]
-fn memory_that_runs_out_is_noticed_before_anything_runs() {
+fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
     let mut process = Process::new(2, 24);
     let client = process.connect(0, 0, Door::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
@@ -265,7 +265,7 @@ fn clients_that_watch_each_others_writes_do_not_both_commit() {
 }
 
 #[test]
-fn every_kind_of_change_hits_a_watch_and_nothing_else_does() {
+fn every_change_of_a_watched_key_aborts_exec_and_nothing_else_does() {
     let mut process = Process::new(2, 25);
     let client = process.connect(0, 0, Door::Main);
     let other = process.connect(1, 0, Door::Main);
@@ -307,7 +307,7 @@ fn every_kind_of_change_hits_a_watch_and_nothing_else_does() {
 }
 
 #[test]
-fn a_watched_key_that_has_expired_has_changed() {
+fn expiry_of_a_watched_key_aborts_exec() {
     for (when, expected) in [("before", "*0\r\n"), ("after", "*-1\r\n")] {
         for shard in 0..2 {
             let mut process = Process::new(2, 26);
@@ -444,7 +444,7 @@ fn a_change_of_encoding_does_not_trigger_a_watch() {
 }
 
 #[test]
-fn administrative_commands_take_effect_at_their_place() {
+fn administrative_commands_within_exec_take_effect_in_order() {
     let mut process = Process::new(3, 2);
     let client = process.connect(1, 0, Door::Main);
     let replies = process.ask(client, "MULTI\r\nDEBUG POPULATE 100\r\nCONFIG RESETSTAT\r\nGET key:1\r\nINFO keyspace\r\nFLUSHALL\r\nEXEC");

@@ -30,7 +30,7 @@ fn contended(shards: u16, seed: u64) -> Process {
 
 /// Producers, consumers of all kinds, consumers that go: every element is delivered once, or still there.
 #[test]
-fn nothing_is_lost_and_nothing_is_delivered_twice() {
+fn blocking_consumers_get_every_pushed_element_exactly_once() {
     let (mut offers, mut in_order) = (0, 0);
     for seed in 0..400 {
         let shards = 1 + (seed % 4) as u16;

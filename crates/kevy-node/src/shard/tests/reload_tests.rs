@@ -161,7 +161,7 @@ fn a_reload_restores_the_same_data() {
             "DEBUG RELOAD NOSAVE",
             "DEBUG LOADAOF",
         ] {
-            // Both ask, and a third does something before either has a reply.
+            // Two clients request a reload, and a third sends a command before either has a reply.
             durable.process.send(other, b"DEBUG LOADAOF\r\n");
             durable
                 .process

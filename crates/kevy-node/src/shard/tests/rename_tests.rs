@@ -37,7 +37,7 @@ fn log_bytes(durable: &Durable) -> usize {
     logs.map(|(_, bytes)| bytes.len()).sum()
 }
 
-/// Takes short turns until the client has a reply that ends so. `between` is called after each.
+/// Runs short turns until the client's reply has the given ending, and calls `between` after each.
 fn await_reply(
     durable: &mut Durable,
     client: Client,
@@ -98,7 +98,7 @@ fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
 }
 
 #[test]
-fn a_read_does_not_wait_until_pieces_are_written() {
+fn a_read_does_not_wait_while_a_rename_logs_a_large_value() {
     let (mut durable, [client, other]) = start();
     durable.process.send(client, b"RENAME a b\r\n");
     let shard = &mut durable.process.shards[0];
@@ -110,7 +110,7 @@ fn a_read_does_not_wait_until_pieces_are_written() {
 }
 
 #[test]
-fn others_change_the_value_while_it_is_staged() {
+fn changes_to_a_value_during_a_staged_rename_survive_recovery() {
     for request in ["RENAME a b", "MULTI\r\nHSET a last 1\r\nRENAME a b\r\nEXEC"] {
         let (mut durable, [client, other]) = start();
         let mut changes = 0;

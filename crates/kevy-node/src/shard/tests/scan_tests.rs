@@ -89,7 +89,7 @@ fn scan_reports_errors_and_obeys_client_reply() {
 }
 
 #[test]
-fn a_step_waits_for_a_store_that_is_closed() {
+fn scan_waits_while_a_store_is_locked_exclusively() {
     let mut process = Process::new(3, 8);
     let client = process.connect(0, 0, Door::Main);
     let keys = fill(&mut process, client, 2);

@@ -58,7 +58,7 @@ fn words(feed: &mut Feed, connection: u64) -> String {
 }
 
 #[test]
-fn a_cut_is_one_transaction_with_each_flush_once_and_in_its_place() {
+fn commits_of_all_stores_are_sent_as_one_transaction_with_each_flush_once() {
     let mut feed = feed();
     feed.publish(&[b"PUBLISH", b"c", b"m"]);
     let stores = [
@@ -144,7 +144,7 @@ fn deadlines_of_fields_go_only_to_replicas_that_are_known_to_have_them() {
 }
 
 #[test]
-fn plain_sets_that_follow_each_other_become_one_mset() {
+fn consecutive_plain_set_commands_are_merged_into_one_mset() {
     let mut feed = feed();
     let left = "0 SET a 1; 0 SET b 2; 0 SET c 3 KEEPTTL; 0 SET d 4; 1 SET e 5; 1 SET f 6; 1 FLUSHDB; 1 SET g 7";
     assert_eq!(cut(&mut feed, [left, "1 FLUSHDB"]), Ok(true));

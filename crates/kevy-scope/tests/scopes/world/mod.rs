@@ -19,7 +19,7 @@ use site::{Process, Site};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// In nanoseconds.
+/// One millisecond in nanoseconds.
 pub(crate) const MILLISECOND: u64 = 1_000_000;
 /// How far a clock's rate may be off, in millionths. It is just within the supported bound.
 const MAX_DRIFT_PPM: i64 = 99_000;
@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) options: Options,
     /// What members start with.
     pub(crate) table: ScopeTable,
-    /// Of all tables so far.
+    /// The prefixes of all tables so far.
     prefixes: BTreeSet<Prefix>,
     /// `scopes` was edited, so the table does not tell which directories may be replaced.
     was_edited: bool,
@@ -94,7 +94,7 @@ pub(crate) struct World {
     pub(crate) paused_until: Vec<u64>,
     /// The longest duration of each member's disk operations, in milliseconds.
     pub(crate) disk: Vec<u64>,
-    /// In thousandths of messages.
+    /// The message loss rate, in thousandths.
     pub(crate) loss: u64,
     /// The longest delay of a message, in milliseconds.
     pub(crate) latency: u64,

@@ -14,7 +14,7 @@ pub(crate) struct Observer {
     pub(crate) violation: Option<String>,
     /// The keys that must exist in the end.
     pub(crate) acknowledged: BTreeSet<Key>,
-    /// Those and all that a standby may lack.
+    /// All accepted keys, including those that a standby may lack.
     pub(crate) accepted: BTreeSet<Key>,
     moves: BTreeMap<MoveId, Move>,
     /// A fallback's directory was copied while it ran, so its later writes may be lost with it.
@@ -146,7 +146,7 @@ impl World {
                 "stage applied"
             }
             Effect::DropStage { id, scope } => {
-                // It may hear of a later writer's generation before it hears that writer.
+                // A member may learn of a later writer's generation before it hears from that writer.
                 let ownership = self.ownership(member);
                 let term = (ownership.record(*scope).term).max(ownership.copy(*scope).newest.term);
                 self.observer.update_move(*id, |moved| {

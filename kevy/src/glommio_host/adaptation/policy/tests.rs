@@ -143,7 +143,7 @@ fn every_steady_load_settles_within_a_second_on_enough_shards() {
 }
 
 #[test]
-fn a_program_that_starts_gets_its_core() {
+fn a_shard_gives_up_its_core_when_another_program_starts() {
     let mut machine = Machine::new(4);
     machine.run(steady(6.0, 0.1), 3);
     let changes = machine.run(steady(6.0, 1.1), 10);
@@ -154,7 +154,7 @@ fn a_program_that_starts_gets_its_core() {
 }
 
 #[test]
-fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
+fn an_added_shard_that_lowers_throughput_is_removed_and_retried_with_backoff() {
     let mut machine = Machine::new(4);
     let slower = Workload {
         efficiency: 0.6,
@@ -171,7 +171,7 @@ fn an_increase_that_is_slower_is_undone_and_tried_ever_more_rarely() {
 }
 
 #[test]
-fn an_increase_that_only_seemed_slower_is_made_again_at_once() {
+fn an_added_shard_that_only_seemed_to_lower_throughput_is_added_again_at_once() {
     for demand in [1.2, 3.0] {
         let dearer = Workload {
             dearer: (3 * STEP, Duration::MAX),
@@ -186,7 +186,7 @@ fn an_increase_that_only_seemed_slower_is_made_again_at_once() {
 }
 
 #[test]
-fn a_slower_increase_that_keeps_all_shards_busy_is_tried_twice_before_the_backoff() {
+fn an_added_shard_that_lowers_throughput_under_saturation_is_tried_twice_before_backoff() {
     let contended = Workload {
         efficiency: 0.35,
         ..steady(3.0, 0.2)
@@ -198,7 +198,7 @@ fn a_slower_increase_that_keeps_all_shards_busy_is_tried_twice_before_the_backof
 }
 
 #[test]
-fn an_increase_that_was_slower_during_a_warm_up_is_tried_again_after_it() {
+fn an_added_shard_that_lowered_throughput_during_warm_up_is_retried_afterwards() {
     let warming_up = Workload {
         efficiency: 0.6,
         dearer: (Duration::ZERO, 18 * STEP),
@@ -212,7 +212,7 @@ fn an_increase_that_was_slower_during_a_warm_up_is_tried_again_after_it() {
 }
 
 #[test]
-fn another_load_ends_the_backoff() {
+fn a_change_of_load_ends_the_backoff() {
     let mut machine = Machine::new(4);
     let slower = Workload {
         efficiency: 0.6,

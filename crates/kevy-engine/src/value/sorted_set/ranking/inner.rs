@@ -26,6 +26,7 @@ impl Inner {
             let neighbour = self.children.get(*other);
             neighbour.is_some_and(|it| it.count as usize + NEIGHBOUR_ROOM <= LEAF_ELEMENTS)
         };
+        // For the first child the left index wraps around, and `has_room` finds no such neighbour.
         let Some(other) = [at + 1, at.wrapping_sub(1)].into_iter().find(has_room) else {
             return false;
         };
@@ -45,7 +46,7 @@ impl Inner {
             return None;
         }
         if at == CHILDREN {
-            // Elements come in order: leave full nodes behind.
+            // An append splits at the end, so that ascending insertions leave full nodes.
             return Some(Self {
                 children: Vec::from_iter([child]),
             });
@@ -74,6 +75,7 @@ impl Inner {
         if len >= capacity / 4 || self.children.len() < 2 {
             return;
         }
+        // Pair the child with its left neighbour, or the first child with its right one.
         let left = at.saturating_sub(1);
         let right = self.children.remove(left + 1).node;
         let node = &mut self.children[left].node;

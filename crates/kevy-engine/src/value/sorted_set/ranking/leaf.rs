@@ -39,7 +39,7 @@ impl Leaf {
             self.put(at, element);
             return None;
         }
-        // Elements that come in order leave full leaves behind.
+        // An append splits at the end, so that ascending insertions leave full leaves.
         let middle = if at == LEAF_ELEMENTS {
             LEAF_ELEMENTS
         } else {

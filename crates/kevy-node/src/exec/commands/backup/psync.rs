@@ -18,8 +18,7 @@ const TOO_OLD: ErrorReply = ErrorReply::text(
 const PAUSING: ErrorReply = ErrorReply::text(
     "ERR the last full sync of this replica failed, so the next one waits for up to a minute. The replica's log says why it failed",
 );
-/// After this many failed full syncs, the Redis 7.4 at a replica's address is taken for another
-/// server.
+/// After this many failed full syncs, the Redis 7.4 that was probed at a replica's address is assumed to be a different server.
 const FAILURES_TO_DOUBT: u32 = 2;
 
 /// Runs as a unit with the permit and every store, so the dump and the stream meet at one place in the order.
@@ -154,7 +153,7 @@ impl Shard {
             open.add_reader(id);
             reply = open.feed.begin_dump(applicant, has_deadlines, now);
         });
-        // The pieces that large renames have staged so far are in no dump.
+        // A dump lacks the pieces that large renames have staged so far, so those stagings cannot continue.
         for id in self.env.all_shards() {
             let (store, effects) = self.stores.with_effects(id);
             effects.want(true);

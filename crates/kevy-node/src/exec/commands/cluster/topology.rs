@@ -33,7 +33,7 @@ struct Range {
 }
 
 struct Topology {
-    /// By shard of the master.
+    /// The slot ranges, indexed by the master's shard.
     ranges: Vec<Range>,
     /// The range of the node that the client talks to: that of the port, or of the shard that accepted it.
     own_range: ShardId,
@@ -146,7 +146,7 @@ impl Topology {
 }
 
 impl Range {
-    /// The master first. A node can have only one master, which is that of its first slot.
+    /// The master of this range, followed by the replicas whose first slot lies in it. A replica can name only one master.
     fn nodes(&self) -> impl Iterator<Item = &Node> {
         let all = [&self.master].into_iter().chain(&self.replicas);
         all.filter(|node| self.slots.contains(&node.first_slot))

@@ -34,7 +34,7 @@ pub(super) fn error_stats(_: &Shard, total: &Total) -> String {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let errors = total.summaries.iter().flat_map(|s| &s.stats.errors);
     for (code, count) in errors {
-        // A script chooses its code. Redis replaces the same characters.
+        // A script can choose any error code, so separators are replaced, as in Redis.
         let code = code.replace(['#', ':', '\r', '\n'], "_");
         *counts.entry(code).or_default() += count;
     }

@@ -1,4 +1,4 @@
-//! What `INFO replication` says in addition, or otherwise, while the node follows a Redis or a Valkey.
+//! The fields of `INFO replication` that are added or changed while the node follows a Redis or a Valkey.
 
 use crate::replication::RedisReport;
 

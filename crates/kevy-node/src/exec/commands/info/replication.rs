@@ -81,7 +81,7 @@ fn of_feed(shard: &Shard, name: &str) -> Option<String> {
     })
 }
 
-/// `value`, unless the link to a Redis has its own.
+/// Returns `value`, unless the link to a Redis primary overrides this field.
 fn of_link(redis: Option<&RedisReport>, name: &str, value: String) -> String {
     redis
         .and_then(|redis| redis_link::value_of(redis, name))

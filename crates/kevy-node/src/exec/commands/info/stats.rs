@@ -131,7 +131,7 @@ fn further_stats(shard: &Shard, total: &Total) -> String {
 /// What expiry, eviction, the sockets and the event loops cost.
 fn stats_of_load(total: &Total) -> String {
     let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
-    // All shards see the same excess.
+    // All shards observe the same periods above `maxmemory`, so their times are not summed.
     let longest =
         |time: fn(&Summary) -> Duration| total.max(|s| time(s).as_millis() as usize).to_string();
     let turns = total.sum(|s| s.stats.rates.turns);

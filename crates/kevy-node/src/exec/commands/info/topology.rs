@@ -24,7 +24,7 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
             ("connection_moves", moves.to_string()),
         ],
     );
-    // Only the kernel knows when it writes back.
+    // Under `appendfsync no` the sync lag is unknown, since the kernel decides when to write back.
     let syncs = shard.env.settings().persistence.appendfsync != AppendFsync::No;
     // The shards share one log, on which shard 0 reports.
     let log = total

@@ -18,14 +18,14 @@ const LOOKUP_BYTES: usize = 512 * 1024;
 /// How long a primary that does not answer has to remove a field. After that the field counts as alive.
 const REMOVAL_MS: i64 = 2000;
 
-/// The changes that wait, and the lookup of their fields.
+/// The deferred changes to field deadlines, and the query that asks the primary about those fields.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     fields: LateFields,
     /// The fields of the lookup that is under way.
     asked: Vec<FieldId>,
     next_at: Option<Instant>,
-    /// The request at work comes from [`LateFields`], and is not screened again.
+    /// The running request comes from [`LateFields`], and is not screened again.
     is_applying: bool,
 }
 
@@ -64,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// Tells the changes that wait of a request that has overwritten their fields, or taken their hash elsewhere.
+    /// Updates the deferred changes after a request has overwritten their fields or moved their hash.
     pub(super) fn track_late_fields(&mut self, name: &str, args: Args<'_>) {
         if self.exec.upstream.late.fields.is_empty() {
             return;
@@ -195,8 +195,8 @@ impl Shard {
         }
     }
 
-    /// Takes the fields for alive that the primary has had the time to remove, or all of them at a cut-over. To revive a field
-    /// does less harm than to lose one.
+    /// Treats unconfirmed fields as alive once the primary has had time to remove them, or at a cut-over. Reviving a
+    /// field does less harm than losing one.
     fn keep_unanswered_fields(&mut self, reason: &str) {
         let is_last =
             (self.replication.as_deref()).is_some_and(Replication::has_drained_redis_stream);
