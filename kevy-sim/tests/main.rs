@@ -3,11 +3,11 @@
 
 mod cache;
 mod cluster;
-mod connections;
+mod connection_moves;
 mod mishaps;
-mod moving;
 mod mutants;
 mod operator;
+mod peer_links;
 mod replication;
 mod scopes;
 mod seeds;

@@ -4,6 +4,7 @@ mod adaptation;
 mod administration;
 mod blocking;
 mod cluster;
+mod command_table;
 mod connections;
 mod databases;
 mod dump;
@@ -14,6 +15,7 @@ mod pipelines;
 mod protocol;
 mod redis_conf;
 mod routing;
+mod scripting;
 mod starting;
 mod tracking;
 

@@ -60,7 +60,7 @@ fn start_writer(members: &Members, name: &str) -> Process {
     command.args([
         "--nocapture",
         "--exact",
-        "embedded_member::an_embedded_writer_is_killed_and_gets_its_scope_back",
+        "embedded::member::an_embedded_writer_is_killed_and_gets_its_scope_back",
     ]);
     command
         .env(PEERS, members.table(A))

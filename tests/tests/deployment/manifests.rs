@@ -1,6 +1,6 @@
 //! The settings of the Compose file and of the `StatefulSet`, on loopback.
 
-use super::{await_response, try_get};
+use crate::monitoring::{await_response, try_get};
 use kevy_tests::binary::repository;
 use kevy_tests::connection::Connection;
 use kevy_tests::ports::{PortRange, free_ports};

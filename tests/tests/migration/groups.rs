@@ -1,7 +1,7 @@
 //! The elected primary of a group follows a Redis.
 
 use super::*;
-use crate::operators::await_status;
+use crate::maintenance::await_status;
 use kevy_tests::contents::fill;
 use kevy_tests::members::Members;
 use kevy_tests::reply::Reply;

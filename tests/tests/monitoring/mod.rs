@@ -1,11 +1,8 @@
-//! kevy as its operators meet it: metrics, probes, `kevy top`, the files of `docs/deploy`, the package and the manual's commands.
+//! Metrics, probes, the dashboard, the alert rules and `kevy top`.
 
-mod deployments;
 mod metrics;
-mod package;
 mod prometheus;
 mod top;
-mod walkthroughs;
 
 use kevy_tests::process;
 use std::io::{self, Read, Write};
@@ -25,7 +22,7 @@ fn metrics_port(log: &str) -> u16 {
 }
 
 /// The status and the body of the response.
-fn try_get(port: u16, path: &str) -> io::Result<(u16, String)> {
+pub(crate) fn try_get(port: u16, path: &str) -> io::Result<(u16, String)> {
     let (mut stream, mut text) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
     stream.set_read_timeout(Some(Duration::from_mins(1)))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
@@ -37,7 +34,7 @@ fn try_get(port: u16, path: &str) -> io::Result<(u16, String)> {
 }
 
 /// Waits for a response with this status that has this text, and returns its body.
-fn await_response(port: u16, path: &str, status: u16, text: &str) -> String {
+pub(crate) fn await_response(port: u16, path: &str, status: u16, text: &str) -> String {
     let found = process::poll(|| {
         let (found, body) = try_get(port, path).ok()?;
         (found == status && body.contains(text)).then_some(body)

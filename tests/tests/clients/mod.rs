@@ -1,0 +1,5 @@
+//! Unchanged Redis client libraries and applications work with kevy.
+
+mod applications;
+mod libraries;
+mod redis_rs;

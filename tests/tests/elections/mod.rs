@@ -1,0 +1,6 @@
+//! A group without scopes elects its primary, fails over and hands over.
+
+mod basics;
+mod failover;
+mod handover;
+mod peer_ports;

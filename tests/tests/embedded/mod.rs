@@ -1,0 +1,5 @@
+//! `kevy-embedded` works beside real servers.
+
+mod member;
+mod store;
+mod writer;

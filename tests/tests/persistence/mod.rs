@@ -1,0 +1,6 @@
+//! One server keeps its data through stops, kills and damage to its files.
+
+mod crashes;
+mod damage;
+mod durability;
+mod restarts;

@@ -1,0 +1,5 @@
+//! A group with scopes has one writer for each key prefix.
+
+mod flushes;
+mod followers;
+mod writers;
