@@ -1,4 +1,4 @@
-//! The procedures of docs/OPERATIONS.md, while clients write. `handover.rs` has the rolling restart of members that elect.
+//! The procedures of docs/OPERATIONS.md, while clients write. `elections/handover.rs` has the rolling restart of members that elect.
 
 use super::{await_field, run_on, stop};
 use fastrand::Rng;

@@ -246,7 +246,7 @@ fn a_cluster_from_any_of_its_ports() {
     }
 }
 
-/// The primary and its replicas are ports of one server, so that every read is fresh. Real ones are in `tests/election.rs`.
+/// The primary and its replicas are ports of one server, so that every read is fresh. Real ones are in `elections/basics.rs`.
 #[test]
 fn a_primary_and_replicas() {
     let server = server();
