@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Running, Target};
 use crate::measure::Setup;
 use crate::reply::Reply;
@@ -25,7 +26,7 @@ const SAMPLES: u64 = 225;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct EvictionOptions {
     /// Measure instead: resident memory under allkeys-lru while new keys are written, without the log and with it
-    #[arg(id = "eviction", long = "eviction", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "instructions"])]
+    #[arg(id = "eviction", long = "eviction", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
     pub(crate) is_on: bool,
     /// The maxmemory of --eviction, in MiB
     #[arg(long, default_value = "200", value_name = "MIB", requires = "eviction", value_parser = clap::value_parser!(u32).range(1..))]
@@ -50,8 +51,19 @@ pub(crate) struct EvictionResult {
     keys_ratio: Option<f64>,
 }
 
+pub(crate) fn run(harness: &Harness<'_>, eviction: &EvictionOptions) -> Result<Findings, Error> {
+    let results = measure(
+        harness.targets(),
+        &harness.plan.baseline,
+        &harness.setup,
+        eviction,
+    )?;
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(&results, eviction))
+}
+
 /// Measures each target without its log, then with it.
-pub(crate) fn measure(
+fn measure(
     targets: &[Target],
     baseline: &str,
     setup: &Setup,
@@ -143,7 +155,7 @@ fn write_and_sample(
     samples.into_iter().collect()
 }
 
-pub(crate) fn table(results: &[EvictionResult]) -> String {
+fn table(results: &[EvictionResult]) -> String {
     let head = ["server", "log", "MiB", "ratio", "most MiB", "keys", "ratio"];
     let shown = |ratio: Option<f64>| ratio.map_or_else(|| "-".into(), |it| format!("{it:.3}"));
     let mut rows = vec![head.map(String::from).to_vec()];
@@ -161,7 +173,7 @@ pub(crate) fn table(results: &[EvictionResult]) -> String {
     aligned(&rows, 2)
 }
 
-pub(crate) fn findings(results: &[EvictionResult], options: &EvictionOptions) -> Vec<String> {
+fn findings(results: &[EvictionResult], options: &EvictionOptions) -> Vec<String> {
     let mut findings = Vec::new();
     for result in results.iter().filter(|result| result.is_kevy) {
         let with = if result.has_log { "with" } else { "without" };

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::application::Workload;
 use crate::control::{Control, encode};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Target};
 use crate::load::Load;
 use crate::measure::Setup;
@@ -34,7 +35,7 @@ const LOAD: Cell = Cell {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ExpiryOptions {
     /// Measure instead: how many of 20000 unread keys outlive their TTL under pipelined MGETs
-    #[arg(id = "expiry", long = "expiry", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate"])]
+    #[arg(id = "expiry", long = "expiry", group = "mode", conflicts_with_all = ["workloads", "commands", "gate"])]
     pub(crate) is_on: bool,
     /// How long after their deadline --expiry counts the keys, in milliseconds
     #[arg(long, default_value = "5000", value_name = "MS", requires = "expiry")]
@@ -52,11 +53,17 @@ pub(crate) struct ExpiryResult {
     mgets_per_s: f64,
 }
 
-pub(crate) fn measure(
-    target: &Target,
-    setup: &Setup,
-    options: &ExpiryOptions,
-) -> Result<ExpiryResult, Error> {
+pub(crate) fn run(harness: &Harness<'_>, expiry: &ExpiryOptions) -> Result<Findings, Error> {
+    let mut results = Vec::new();
+    for target in harness.targets() {
+        let result = measure(target, &harness.setup, expiry);
+        results.push(result.map_err(|error| error.of_server(&target.name))?);
+    }
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(&results, expiry))
+}
+
+fn measure(target: &Target, setup: &Setup, options: &ExpiryOptions) -> Result<ExpiryResult, Error> {
     let running = launch::start(target, setup.server_cores.as_ref())?;
     let mut control = Control::connect(running.addr)?;
     let keys = KeySpace::even(setup.keys, LOAD.value_bytes);
@@ -99,7 +106,7 @@ fn expired_keys(control: &mut Control) -> Result<u64, Error> {
         .ok_or_else(|| Error::Reply("INFO stats has no expired_keys".into()))
 }
 
-pub(crate) fn table(results: &[ExpiryResult]) -> String {
+fn table(results: &[ExpiryResult]) -> String {
     let mut rows = vec![
         ["server", "overdue keys", "MGET k/s"]
             .map(String::from)
@@ -115,7 +122,7 @@ pub(crate) fn table(results: &[ExpiryResult]) -> String {
     aligned(&rows, 1)
 }
 
-pub(crate) fn findings(results: &[ExpiryResult], options: &ExpiryOptions) -> Vec<String> {
+fn findings(results: &[ExpiryResult], options: &ExpiryOptions) -> Vec<String> {
     let limit = options.max_overdue_keys.unwrap_or(u64::MAX);
     results
         .iter()

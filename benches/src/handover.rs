@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::control::{Control, Value};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::Running;
 use crate::measure::Setup;
 use crate::options::Options;
@@ -27,7 +28,7 @@ const KEY: &str = "handover:count";
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct HandoverOptions {
     /// Measure instead: how long writes pause during a FAILOVER among three members, once in each round
-    #[arg(id = "handover", long = "handover", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "expiry", "commands", "gate", "fsync", "scope_move"])]
+    #[arg(id = "handover", long = "handover", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
     pub(crate) is_on: bool,
     /// Exit 1 when any hand-over pauses writes for longer, in milliseconds
     #[arg(long, value_name = "MS", requires = "handover")]
@@ -50,7 +51,13 @@ impl HandoverResult {
     }
 }
 
-pub(crate) fn measure(options: &Options, setup: &Setup) -> Result<HandoverResult, Error> {
+pub(crate) fn run(harness: &Harness<'_>, limits: &HandoverOptions) -> Result<Findings, Error> {
+    let result = measure(harness.options, &harness.setup)?;
+    harness.publish(&table(&result), &result)?;
+    Ok(findings(&result, limits))
+}
+
+fn measure(options: &Options, setup: &Setup) -> Result<HandoverResult, Error> {
     let kevy = group::kevy_args(options, "--handover")?;
     let members = group::start(&kevy, options.server_cores.as_ref(), None)?;
     let addresses = members.each_ref().map(|member: &Running| member.addr);
@@ -137,7 +144,7 @@ fn write_until(
     Err(Error::Reply("no member accepts writes".into()))
 }
 
-pub(crate) fn table(result: &HandoverResult) -> String {
+fn table(result: &HandoverResult) -> String {
     let median = median(&result.pauses_ms).unwrap_or_default();
     let rows = [
         [
@@ -157,7 +164,7 @@ pub(crate) fn table(result: &HandoverResult) -> String {
     aligned(&rows.map(Vec::from), 1)
 }
 
-pub(crate) fn findings(result: &HandoverResult, options: &HandoverOptions) -> Vec<String> {
+fn findings(result: &HandoverResult, options: &HandoverOptions) -> Vec<String> {
     let (longest, mut findings) = (result.longest_ms(), Vec::new());
     if result.counted != result.acknowledged {
         findings.push(format!(

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::cores::Cores;
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::interrupt;
 use crate::launch::{self, Target};
 use crate::options::Options;
@@ -28,6 +29,16 @@ pub struct IdleResult {
     pub start_ms: f64,
     /// Resident memory at the end of the watch, in bytes.
     pub resident_bytes: u64,
+}
+
+pub(crate) fn run(harness: &Harness<'_>) -> Result<Findings, Error> {
+    let results = watch(
+        harness.targets(),
+        harness.setup.server_cores.as_ref(),
+        harness.options,
+    )?;
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(&results, harness.options))
 }
 
 /// Watches each target alone.

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::control::Control;
 use crate::error::{Doing, Error};
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Running, Target};
 use crate::plan::Plan;
 use crate::table::aligned;
@@ -88,8 +89,17 @@ fn total(dump: &str) -> Option<u64> {
     total.trim().parse().ok().filter(|total| *total > 0)
 }
 
+pub(crate) fn run(harness: &Harness<'_>) -> Result<Findings, Error> {
+    let stored = harness.options.gate.as_deref().map(read).transpose()?;
+    let counts = measure(&harness.plan, harness.setup.keys)?;
+    let compared = stored.clone().unwrap_or_default();
+    harness.publish(&table(&counts, &compared), &counts)?;
+    let findings = stored.map(|stored| findings(&counts, &stored, harness.options.tolerance));
+    Ok(findings.unwrap_or_default())
+}
+
 /// Counts every cell of the plan, on kevy alone.
-pub(crate) fn measure(plan: &Plan, keys: usize) -> Result<Counts, Error> {
+fn measure(plan: &Plan, keys: usize) -> Result<Counts, Error> {
     let mut counts = Counts::new();
     // Starting under callgrind takes seconds, so cells share their server.
     let mut servers: Vec<(&Target, Counted)> = Vec::new();
@@ -115,12 +125,12 @@ pub(crate) fn measure(plan: &Plan, keys: usize) -> Result<Counts, Error> {
     Ok(counts)
 }
 
-pub(crate) fn read(path: &Path) -> Result<Counts, Error> {
+fn read(path: &Path) -> Result<Counts, Error> {
     let what = || format!("read {}", path.display());
     serde_json::from_str(&std::fs::read_to_string(path).doing(what)?).doing(what)
 }
 
-pub(crate) fn table(counts: &Counts, stored: &Counts) -> String {
+fn table(counts: &Counts, stored: &Counts) -> String {
     let mut rows = vec![
         ["cell", "instructions", "stored"]
             .map(String::from)
@@ -134,7 +144,7 @@ pub(crate) fn table(counts: &Counts, stored: &Counts) -> String {
 }
 
 /// The cells that have become dearer by more than `tolerance`, or that have no stored count.
-pub(crate) fn findings(counts: &Counts, stored: &Counts, tolerance: f64) -> Vec<String> {
+fn findings(counts: &Counts, stored: &Counts, tolerance: f64) -> Vec<String> {
     let finding = |(cell, &count): (&String, &u64)| match stored.get(cell) {
         None => Some(format!("{cell}: no stored count; write one with --json")),
         Some(&before) => (count as f64 > before as f64 * (1.0 + tolerance))

@@ -18,6 +18,7 @@ pub mod gate;
 mod group;
 mod growth;
 mod handover;
+mod harness;
 mod hit_rate;
 pub mod idle;
 mod instructions;

@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::control::{Control, encode};
 use crate::cores::Cores;
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Target};
 use crate::loader;
 use crate::options::Options;
@@ -122,6 +123,14 @@ pub struct MemoryResult {
     pub bytes_per_key: f64,
     /// Against the baseline.
     pub ratio: Option<f64>,
+}
+
+pub(crate) fn run(harness: &Harness<'_>) -> Result<Findings, Error> {
+    let targets = harness.targets();
+    let cores = harness.setup.server_cores.as_ref();
+    let results = weigh(targets, &harness.plan.baseline, cores, harness.options)?;
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(&results, harness.options.max_memory_ratio))
 }
 
 /// Fills a fresh instance of each target with each shape.

@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use crate::error::{Doing, Error};
 use crate::gate::Floor;
+use crate::harness::{Findings, Harness, Progress, interleaved};
 use crate::launch::{self, Target};
 use crate::options::Options;
-use crate::run::{Progress, rotation};
 use crate::stats::{median, paired_ratio};
 use crate::table::aligned;
 use crate::{cores, interrupt};
@@ -45,7 +45,7 @@ const WORK: [Work; 6] = [
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct NewcomerOptions {
     /// Measure instead: default settings under redis-benchmark with nothing pinned, against --baseline with its log and against one shard
-    #[arg(id = "newcomer", long = "newcomer", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "pipeline", "connections", "threads", "gate", "fsync", "expiry", "eviction", "scope_move", "large_values", "instructions", "scaling", "deployed", "no_kevy", "cluster", "accept_shards", "hop", "generator", "svg", "server_cores", "load_cores"])]
+    #[arg(id = "newcomer", long = "newcomer", group = "mode", conflicts_with_all = ["workloads", "commands", "pipeline", "connections", "threads", "gate", "fsync", "no_kevy", "cluster", "accept_shards", "hop", "generator", "svg", "server_cores", "load_cores"])]
     pub(crate) is_on: bool,
     /// Round trips in each run of --newcomer
     #[arg(long, default_value = "40000", value_name = "N", value_parser = clap::value_parser!(u32).range(1..), requires = "newcomer")]
@@ -67,7 +67,13 @@ pub(crate) struct Row {
     to_one_shard: f64,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, selected: &NewcomerOptions) -> Result<Findings, Error> {
+    let rows = measure(harness.options, &harness.plan.baseline, selected)?;
+    harness.publish(&table(&rows), &rows)?;
+    Ok(findings(&rows, &harness.options.floor, selected))
+}
+
+fn measure(
     options: &Options,
     baseline: &str,
     selected: &NewcomerOptions,
@@ -110,13 +116,11 @@ fn compare(
             "{} c={} P={}",
             work.command, work.connections, work.pipeline
         );
-        let mut rates = <[Vec<f64>; 3]>::default();
-        for at in (0..options.rounds()).flat_map(|round| rotation(targets.len(), round)) {
-            let rate = run(&targets[at], work, options, selected.round_trips);
-            let rate = rate.map_err(|error| error.of_server(&targets[at].name))?;
-            progress.step(&format!("{name} {}", targets[at].name), rate, "");
-            rates[at].push(rate);
-        }
+        let rates = interleaved(targets, options.rounds(), |target| {
+            let rate = benchmark(target, work, options, selected.round_trips)?;
+            progress.step(&format!("{name} {}", target.name), rate, "");
+            Ok(rate)
+        })?;
         rows.push(Row {
             name,
             pipeline: work.pipeline,
@@ -129,7 +133,12 @@ fn compare(
 }
 
 /// Starts the server, and returns the requests per second of one whole run of `redis-benchmark`.
-fn run(target: &Target, work: &Work, options: &Options, round_trips: u32) -> Result<f64, Error> {
+fn benchmark(
+    target: &Target,
+    work: &Work,
+    options: &Options,
+    round_trips: u32,
+) -> Result<f64, Error> {
     interrupt::check()?;
     let server = launch::start(target, None)?;
     let requests = round_trips as usize * work.pipeline;
@@ -159,7 +168,7 @@ fn run(target: &Target, work: &Work, options: &Options, round_trips: u32) -> Res
     Ok(requests as f64 / seconds)
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+fn table(rows: &[Row]) -> String {
     let head = ["workload", "kops/s", "to the baseline", "to one shard"];
     let mut lines = vec![head.map(String::from).to_vec()];
     lines.extend(rows.iter().map(|row| {
@@ -173,7 +182,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     aligned(&lines, 1)
 }
 
-pub(crate) fn findings(rows: &[Row], floors: &[Floor], selected: &NewcomerOptions) -> Vec<String> {
+fn findings(rows: &[Row], floors: &[Floor], selected: &NewcomerOptions) -> Vec<String> {
     let mut findings = Vec::new();
     for row in rows {
         let floor = floors.iter().find(|floor| floor.pipeline == row.pipeline);

@@ -150,7 +150,7 @@ pub struct Options {
     pub hop_floor: Vec<Floor>,
 
     /// Measure instead: CPU time while idle, and time to the first PONG
-    #[arg(long, conflicts_with = "memory")]
+    #[arg(long, group = "mode")]
     pub idle: bool,
     /// How long --idle watches, in seconds
     #[arg(long, default_value = "10", value_name = "S", value_parser = clap::value_parser!(u64).range(1..))]
@@ -165,7 +165,7 @@ pub struct Options {
     #[arg(long, value_name = "S")]
     pub max_idle_cpu_s: Option<f64>,
     /// Measure instead: resident memory per key
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     pub memory: bool,
     /// Kinds of value for --memory
     #[arg(
@@ -202,7 +202,7 @@ pub(crate) struct CommandLine {
     #[arg(long, conflicts_with_all = ["commands", "idle", "memory"])]
     pub(crate) workloads: bool,
     /// Measure instead: kevy's instructions per request in each cell, with valgrind; --gate compares them
-    #[arg(long, conflicts_with_all = ["idle", "memory", "persistence", "replication", "expiry", "no_kevy", "hop"])]
+    #[arg(long, group = "mode", conflicts_with_all = ["no_kevy", "hop"])]
     pub(crate) instructions: bool,
     #[command(flatten)]
     pub(crate) expiry: ExpiryOptions,
@@ -496,6 +496,40 @@ mod tests {
     fn the_definition_is_sound() {
         use clap::CommandFactory;
         CommandLine::command().debug_assert();
+    }
+
+    #[test]
+    fn each_mode_is_accepted_alone_and_refused_with_another() {
+        let modes = [
+            "--deployed",
+            "--eviction",
+            "--expiry",
+            "--growth",
+            "--handover",
+            "--hit-rate",
+            "--idle",
+            "--instructions",
+            "--large-values",
+            "--lifecycle",
+            "--many-cores",
+            "--memory",
+            "--newcomer",
+            "--persistence",
+            "--replication",
+            "--scaling",
+            "--scope-move",
+            "--shard-costs",
+        ];
+        for (at, mode) in modes.into_iter().enumerate() {
+            assert!(
+                CommandLine::try_parse_from(["perfgate", mode]).is_ok(),
+                "{mode}"
+            );
+            for other in &modes[..at] {
+                let error = CommandLine::try_parse_from(["perfgate", mode, other]).unwrap_err();
+                assert_eq!(error.kind(), clap::error::ErrorKind::ArgumentConflict);
+            }
+        }
     }
 
     #[test]

@@ -24,7 +24,7 @@ const COUNTS: [u8; 3] = [0, 1, 2];
 #[derive(Clone, Debug, clap::Args)]
 pub struct ReplicationOptions {
     /// Sweep with servers that are primaries
-    #[arg(id = "replication", long = "replication", conflicts_with_all = ["idle", "memory", "persistence"])]
+    #[arg(id = "replication", long = "replication", group = "mode")]
     pub is_on: bool,
     /// Numbers of replicas to sweep with --replication [default: 0,1,2]
     #[arg(

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::control::{Control, Value};
 use crate::error::{Doing, Error};
+use crate::harness::{Findings, Harness};
 use crate::interrupt;
 use crate::launch::{self, KevyArgs, Launch, Role, Running, Target};
 use crate::table::aligned;
@@ -31,7 +32,7 @@ const COUNTS: [&str; 4] = ["file writes", "wake-ups", "log bytes", "syncs/s"];
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ShardCostOptions {
     /// Measure instead: file writes, wake-ups, log bytes and syncs of a request, by number of shards (needs cc and strace)
-    #[arg(id = "shard_costs", long = "shard-costs", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "threads", "gate", "fsync", "expiry", "instructions", "eviction", "hit_rate", "growth", "scaling", "deployed", "newcomer", "no_kevy"])]
+    #[arg(id = "shard_costs", long = "shard-costs", group = "mode", conflicts_with_all = ["workloads", "commands", "threads", "gate", "fsync", "no_kevy"])]
     pub(crate) is_on: bool,
     /// Numbers of shards of --shard-costs
     #[arg(long, value_delimiter = ',', value_name = "LIST", default_value = "1,2,8,32", requires = "shard_costs", value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -63,7 +64,14 @@ impl Row {
     }
 }
 
-pub(crate) fn measure(kevy: &KevyArgs, options: &ShardCostOptions) -> Result<Vec<Row>, Error> {
+pub(crate) fn run(harness: &Harness<'_>, selected: &ShardCostOptions) -> Result<Findings, Error> {
+    let kevy = harness.kevy()?;
+    let rows = measure(&kevy, selected)?;
+    harness.publish(&table(&rows, selected), &rows)?;
+    Ok(findings(&rows, selected))
+}
+
+fn measure(kevy: &KevyArgs, options: &ShardCostOptions) -> Result<Vec<Row>, Error> {
     let scratch = tempfile::tempdir().doing(|| "make a scratch directory".to_owned())?;
     let preload = build_preload(scratch.path())?;
     let mut rows = Vec::new();
@@ -199,7 +207,7 @@ fn count_calls(trace: &str) -> [u64; 3] {
     [writes, wake_ups, syncs]
 }
 
-pub(crate) fn table(rows: &[Row], options: &ShardCostOptions) -> String {
+fn table(rows: &[Row], options: &ShardCostOptions) -> String {
     let line = |first: &str, cells: Vec<String>, last: String| {
         [vec![first.into()], cells, vec![last]].concat()
     };
@@ -212,7 +220,7 @@ pub(crate) fn table(rows: &[Row], options: &ShardCostOptions) -> String {
     aligned(&lines, 1)
 }
 
-pub(crate) fn findings(rows: &[Row], options: &ShardCostOptions) -> Vec<String> {
+fn findings(rows: &[Row], options: &ShardCostOptions) -> Vec<String> {
     let most = options.max_shard_growth.unwrap_or(f64::INFINITY);
     let above = rows.iter().filter(|row| row.growth > most);
     above

@@ -12,12 +12,12 @@ use self::servers::Servers;
 use crate::control::Control;
 use crate::error::{Doing, Error};
 use crate::gate::Floor;
+use crate::harness::{Findings, Harness, Progress, turns};
 use crate::interrupt;
 use crate::large_values::word;
 use crate::load::{Load, PreparedBatch, Replay, check_errors};
 use crate::measure::Setup;
 use crate::options::Options;
-use crate::run::{Progress, rotation};
 use crate::stats::{median, paired_ratio};
 use crate::table::{aligned, two_digits};
 use crate::workload::KEY_DIGITS;
@@ -41,7 +41,7 @@ const CACHE_KEYS: usize = 10;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct DeployedOptions {
     /// Measure instead: deployments with the log, a full cache, replicas, members and scopes, against --baseline
-    #[arg(id = "deployed", long = "deployed", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "pipeline", "gate", "fsync", "expiry", "eviction", "scope_move", "large_values", "instructions", "scaling", "no_kevy", "cluster", "accept_shards", "hop", "generator", "svg"])]
+    #[arg(id = "deployed", long = "deployed", group = "mode", conflicts_with_all = ["workloads", "commands", "pipeline", "gate", "fsync", "no_kevy", "cluster", "accept_shards", "hop", "generator", "svg"])]
     pub(crate) is_on: bool,
     /// Deployments of --deployed [default: all]
     #[arg(
@@ -95,7 +95,18 @@ struct Rounds {
     replicas_cpu: Vec<f64>,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, selected: &DeployedOptions) -> Result<Findings, Error> {
+    let rows = measure(
+        harness.options,
+        &harness.plan.baseline,
+        &harness.setup,
+        selected,
+    )?;
+    harness.publish(&table(&rows), &rows)?;
+    Ok(findings(&rows, &harness.options.floor))
+}
+
+fn measure(
     options: &Options,
     baseline: &str,
     setup: &Setup,
@@ -129,7 +140,7 @@ pub(crate) fn measure(
                     run(at, &mut Rounds::default())?;
                 }
             }
-            for at in (0..options.rounds()).flat_map(|round| rotation(2, round)) {
+            for (_, at) in turns(2, options.rounds()) {
                 let name = format!(
                     "{} {command} P={pipeline} {}",
                     word(&deployment),
@@ -230,7 +241,7 @@ impl Row {
     }
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+fn table(rows: &[Row]) -> String {
     let mut lines = vec![
         [
             "workload",
@@ -254,7 +265,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     aligned(&lines, 1)
 }
 
-pub(crate) fn findings(rows: &[Row], floors: &[Floor]) -> Vec<String> {
+fn findings(rows: &[Row], floors: &[Floor]) -> Vec<String> {
     let below = |row: &Row| {
         let floor = floors
             .iter()

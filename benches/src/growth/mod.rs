@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::control::{ANSWER_TIMEOUT, Control, Value};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Running, Target};
 use crate::measure::Setup;
 use crate::table::{aligned, dash};
@@ -29,7 +30,7 @@ const HARMLESS_GROWTH: f64 = 2.0;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GrowthOptions {
     /// Measure instead: how the cost of requests grows with ten times the keys, elements, clients, waiters, channels or scripts
-    #[arg(id = "growth", long = "growth", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "instructions", "eviction", "hit_rate"])]
+    #[arg(id = "growth", long = "growth", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
     pub(crate) is_on: bool,
     /// Only these, such as "keys,sorted set" [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAME", requires = "growth", value_parser = clap::builder::PossibleValuesParser::new(LOADS.iter().map(|load| load.name)))]
@@ -52,7 +53,18 @@ pub(crate) struct Row {
     baseline_micros: Option<[f64; 2]>,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, selected: &GrowthOptions) -> Result<Findings, Error> {
+    let rows = measure(
+        harness.targets(),
+        &harness.plan.baseline,
+        &harness.setup,
+        selected,
+    )?;
+    harness.publish(&table(&rows), &rows)?;
+    Ok(findings(&rows, selected))
+}
+
+fn measure(
     targets: &[Target],
     baseline: &str,
     setup: &Setup,
@@ -203,7 +215,7 @@ fn probe(servers: [&Running; 2], text: &str, modulus: usize) -> Result<Option<[f
     Ok(Some(least))
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+fn table(rows: &[Row]) -> String {
     let head = [
         "growing",
         "requests",
@@ -245,7 +257,7 @@ fn name_of(row: &Row) -> String {
         .collect()
 }
 
-pub(crate) fn findings(rows: &[Row], options: &GrowthOptions) -> Vec<String> {
+fn findings(rows: &[Row], options: &GrowthOptions) -> Vec<String> {
     let finding = |row: &Row| {
         let what = format!("{} with more {}", name_of(row), row.growing);
         let Some([small, large]) = row.micros else {

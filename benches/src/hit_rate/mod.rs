@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
 use crate::eviction::set;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Running, Target};
 use crate::measure::Setup;
 use crate::plot::{self, Ratio};
@@ -38,7 +39,7 @@ const BATCHES_PER_SAMPLE: usize = 64;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct HitRateOptions {
     /// Measure instead: misses of each eviction policy at equal resident memory
-    #[arg(id = "hit_rate", long = "hit-rate", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "instructions", "eviction"])]
+    #[arg(id = "hit_rate", long = "hit-rate", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
     pub(crate) is_on: bool,
     /// The seeded traces [default: all, unless there is a file]
     #[arg(long, value_delimiter = ',', requires = "hit_rate")]
@@ -92,7 +93,21 @@ struct Cache {
     resident_mib: Vec<f64>,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, selected: &HitRateOptions) -> Result<Findings, Error> {
+    let rows = measure(
+        harness.targets(),
+        &harness.plan.baseline,
+        &harness.setup,
+        selected,
+    )?;
+    harness.publish(&table(&rows), &rows)?;
+    if let Some(path) = &harness.options.svg {
+        write_plot(&rows, path)?;
+    }
+    Ok(findings(&rows, selected))
+}
+
+fn measure(
     targets: &[Target],
     baseline: &str,
     setup: &Setup,
@@ -301,7 +316,7 @@ fn interpolate(curve: &[(f64, f64)], mib: f64) -> f64 {
     (low.1 + (high.1 - low.1) * part).clamp(0.0, 100.0)
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+fn table(rows: &[Row]) -> String {
     let head = [
         "trace",
         "server",
@@ -325,7 +340,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     aligned(&lines, 3)
 }
 
-pub(crate) fn write_plot(rows: &[Row], path: &Path) -> Result<(), Error> {
+fn write_plot(rows: &[Row], path: &Path) -> Result<(), Error> {
     let point = |row: &Row| Ratio {
         series: format!("{} {}", row.server, row.policy),
         category: format!("{:.0}", row.resident_mib),
@@ -338,7 +353,7 @@ pub(crate) fn write_plot(rows: &[Row], path: &Path) -> Result<(), Error> {
     plot::write_misses(&groups, path)
 }
 
-pub(crate) fn findings(rows: &[Row], options: &HitRateOptions) -> Vec<String> {
+fn findings(rows: &[Row], options: &HitRateOptions) -> Vec<String> {
     let Some(most) = options.max_miss_ratio else {
         return Vec::new();
     };

@@ -12,6 +12,7 @@ use serde::Serialize;
 use self::kind::Kind;
 use self::steps::{Deployment, Sample, Step, Trial};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::Target;
 use crate::measure::Setup;
 use crate::stats::median;
@@ -24,7 +25,7 @@ const STEP_TIMEOUT: Duration = Duration::from_mins(2);
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LargeValueOptions {
     /// Measure instead: how long other clients wait while one large value is saved, renamed, moved or freed
-    #[arg(id = "large_values", long = "large-values", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "eviction", "scope_move", "instructions", "svg", "floor"])]
+    #[arg(id = "large_values", long = "large-values", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync", "svg", "floor"])]
     pub(crate) is_on: bool,
     /// Elements of the value; a string gets 100 bytes for each
     #[arg(long, default_value = "2000000", value_name = "N", requires = "large_values", value_parser = clap::value_parser!(u32).range(1..))]
@@ -79,7 +80,18 @@ struct Figures {
     growth_percent: f64,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, large: &LargeValueOptions) -> Result<Findings, Error> {
+    let rows = measure(
+        harness.targets(),
+        harness.options.rounds(),
+        &harness.setup,
+        large,
+    )?;
+    harness.publish(&table(&rows, large), &rows)?;
+    Ok(findings(&rows, large))
+}
+
+fn measure(
     targets: &[Target],
     rounds: usize,
     setup: &Setup,
@@ -153,7 +165,7 @@ pub(crate) fn word(value: &impl ValueEnum) -> String {
     value.get_name().to_owned()
 }
 
-pub(crate) fn table(rows: &[Row], options: &LargeValueOptions) -> String {
+fn table(rows: &[Row], options: &LargeValueOptions) -> String {
     let labels = ["server", "deployment", "step", "node", "figure"].map(String::from);
     let (left, kinds) = (labels.len(), options.large_types.iter().map(word));
     let mut lines = vec![labels.into_iter().chain(kinds).collect()];
@@ -166,7 +178,7 @@ pub(crate) fn table(rows: &[Row], options: &LargeValueOptions) -> String {
     aligned(&lines, left)
 }
 
-pub(crate) fn findings(rows: &[Row], options: &LargeValueOptions) -> Vec<String> {
+fn findings(rows: &[Row], options: &LargeValueOptions) -> Vec<String> {
     let mut findings = Vec::new();
     for row in rows.iter().filter(|row| row.is_kevy) {
         for of in &row.figures {

@@ -5,6 +5,7 @@
 
 mod model;
 
+use crate::harness::{Findings, Harness};
 use crate::reply::Reply;
 use std::fs;
 use std::io::{Read, Write};
@@ -34,7 +35,7 @@ const FAR_LINE_MICROS: f64 = 0.14;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ManyCoresOptions {
     /// Measure instead: locks, shared writes, wake-ups and system calls per request as on many cores, and the efficiency that they predict (needs chrt)
-    #[arg(id = "many_cores", long = "many-cores", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "threads", "gate", "fsync", "expiry", "instructions", "eviction", "hit_rate", "growth", "scaling", "deployed", "newcomer", "shard_costs", "no_kevy"])]
+    #[arg(id = "many_cores", long = "many-cores", group = "mode", conflicts_with_all = ["workloads", "commands", "threads", "gate", "fsync", "no_kevy"])]
     pub(crate) is_on: bool,
     /// Numbers of cores of --many-cores
     #[arg(long, value_delimiter = ',', value_name = "LIST", default_value = "2,16,32,64,128", requires = "many_cores", value_parser = clap::value_parser!(u16).range(2..=256))]
@@ -61,7 +62,14 @@ struct Row {
     efficiency: [f64; 2],
 }
 
-pub(crate) fn measure(kevy: &KevyArgs, options: &ManyCoresOptions) -> Result<Report, Error> {
+pub(crate) fn run(harness: &Harness<'_>, selected: &ManyCoresOptions) -> Result<Findings, Error> {
+    let kevy = harness.kevy()?;
+    let report = measure(&kevy, selected)?;
+    harness.publish(&table(&report), &report)?;
+    Ok(Vec::new())
+}
+
+fn measure(kevy: &KevyArgs, options: &ManyCoresOptions) -> Result<Report, Error> {
     // If that is too few, a connection fails and says so.
     let maximum = getrlimit(Resource::Nofile).maximum;
     _ = setrlimit(
@@ -273,7 +281,7 @@ impl Clients {
     }
 }
 
-pub(crate) fn table(report: &Report) -> String {
+fn table(report: &Report) -> String {
     let head = "command,connections,P,cores,locks,log locks,counters,latches,parts,shared lines,wake-ups,system calls,CPU us,separate us,efficiency,far cores";
     let mut lines = vec![head.split(',').map(String::from).collect::<Vec<_>>()];
     for row in &report.rows {

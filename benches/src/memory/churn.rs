@@ -10,6 +10,7 @@ use super::matrix::{Cell, Kind, send};
 use crate::control::Control;
 use crate::error::Error;
 use crate::eviction::set;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Target};
 use crate::table::aligned;
 use crate::workload::key;
@@ -100,23 +101,26 @@ pub(crate) struct ChurnResult {
     settled: f64,
 }
 
+pub(crate) fn run(harness: &Harness<'_>, memory: &MemoryOptions) -> Result<Findings, Error> {
+    let results = measure(harness.targets(), memory)?;
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(&results, harness.options.max_memory_ratio))
+}
+
 /// Runs each churn on a fresh instance of each target.
-pub(crate) fn measure(
-    targets: &[Target],
-    options: &MemoryOptions,
-) -> Result<Vec<ChurnResult>, Error> {
+fn measure(targets: &[Target], options: &MemoryOptions) -> Result<Vec<ChurnResult>, Error> {
     let mut results = Vec::new();
     for churn in CHURNS {
         for target in targets {
             eprintln!("{}: {}", target.name, churn.0);
-            let result = run(target, churn, u64::from(options.churn_mib) << 20);
+            let result = run_scenario(target, churn, u64::from(options.churn_mib) << 20);
             results.push(result.map_err(|error| error.of_server(&target.name))?);
         }
     }
     Ok(results)
 }
 
-fn run(
+fn run_scenario(
     target: &Target,
     (churn, first, loss, second): (&'static str, Cell, Loss, Cell),
     limit_bytes: u64,
@@ -179,7 +183,7 @@ fn remove(addr: SocketAddr, (cell, keys): (Cell, u64), loss: Loss) -> Result<(),
     })
 }
 
-pub(crate) fn table(results: &[ChurnResult]) -> String {
+fn table(results: &[ChurnResult]) -> String {
     let mut rows = vec![
         ["churn", "server", "keys", "loaded", "settled"]
             .map(String::from)
@@ -199,7 +203,7 @@ pub(crate) fn table(results: &[ChurnResult]) -> String {
 }
 
 /// The churns after which kevy stays above the ratio `most`.
-pub(crate) fn findings(results: &[ChurnResult], most: Option<f64>) -> Vec<String> {
+fn findings(results: &[ChurnResult], most: Option<f64>) -> Vec<String> {
     let is_above = |of: &&ChurnResult| of.is_kevy && most.is_some_and(|most| of.settled > most);
     let finding = |of: &ChurnResult| {
         format!(

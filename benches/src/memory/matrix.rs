@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::MemoryOptions;
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::launch::{self, Target};
 use crate::stats::ratio;
 use crate::table::aligned;
@@ -228,8 +229,18 @@ fn cells(kinds: &[Kind]) -> Vec<Cell> {
     cells
 }
 
+pub(crate) fn run(harness: &Harness<'_>, memory: &MemoryOptions) -> Result<Findings, Error> {
+    let results = measure(harness.targets(), &harness.plan.baseline, memory)?;
+    harness.publish(&table(&results), &results)?;
+    Ok(findings(
+        &results,
+        harness.options.max_memory_ratio,
+        memory.max_mean_ratio,
+    ))
+}
+
 /// Fills a fresh instance of each target with each cell.
-pub(crate) fn measure(
+fn measure(
     targets: &[Target],
     baseline: &str,
     options: &MemoryOptions,
@@ -307,7 +318,7 @@ fn servers(results: &[CellResult]) -> &[CellResult] {
 }
 
 /// A row for each cell, with the bytes per key and the ratio of each server.
-pub(crate) fn table(results: &[CellResult]) -> String {
+fn table(results: &[CellResult]) -> String {
     let shown =
         |ratio: Option<f64>| ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
     let row =
@@ -333,11 +344,7 @@ pub(crate) fn table(results: &[CellResult]) -> String {
 }
 
 /// The cells in which kevy is above the ratio `most`, and a mean above `most_mean`.
-pub(crate) fn findings(
-    results: &[CellResult],
-    most: Option<f64>,
-    most_mean: Option<f64>,
-) -> Vec<String> {
+fn findings(results: &[CellResult], most: Option<f64>, most_mean: Option<f64>) -> Vec<String> {
     let is_above = |ratio: Option<f64>, most: &f64| ratio.is_none_or(|ratio| ratio > *most);
     let cells = results.iter().filter(|of| of.is_kevy).filter_map(|of| {
         let most = most.filter(|most| is_above(of.ratio, most))?;

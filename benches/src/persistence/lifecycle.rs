@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use serde::Serialize;
 
-use super::interleaved;
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
+use crate::harness::{Findings, Harness, interleaved};
 use crate::launch::{self, Running, Target};
 use crate::options::Options;
 use crate::reply::Reply;
@@ -41,7 +41,7 @@ const CLEAN_UP_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LifecycleOptions {
     /// Measure instead: a snapshot, the bytes on disk, a restart and a full sync with default settings, against --baseline with its log
-    #[arg(id = "lifecycle", long = "lifecycle", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "threads", "gate", "fsync", "expiry", "eviction", "scope_move", "large_values", "instructions", "scaling", "deployed", "newcomer", "no_kevy", "server_cores"])]
+    #[arg(id = "lifecycle", long = "lifecycle", group = "mode", conflicts_with_all = ["workloads", "commands", "threads", "gate", "fsync", "no_kevy", "server_cores"])]
     pub(crate) is_on: bool,
     /// Keys of --lifecycle
     #[arg(long, value_name = "N", default_value = "2000000", value_parser = clap::value_parser!(u64).range(1..), requires = "lifecycle")]
@@ -59,7 +59,13 @@ pub(crate) struct Row {
     ratio: f64,
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, selected: &LifecycleOptions) -> Result<Findings, Error> {
+    let rows = measure(harness.options, &harness.plan.baseline, selected)?;
+    harness.publish(&table(&rows), &rows)?;
+    Ok(findings(&rows, selected))
+}
+
+fn measure(
     options: &Options,
     baseline: &str,
     selected: &LifecycleOptions,
@@ -74,8 +80,7 @@ pub(crate) fn measure(
         ),
         Target::command(baseline, &peer, &logged),
     ];
-    let rounds = u16::try_from(options.rounds()).unwrap_or(u16::MAX);
-    let samples = interleaved(&targets, rounds, |target| {
+    let samples = interleaved(&targets, options.rounds(), |target| {
         sample(target, selected.lifecycle_keys)
     })?;
     let row = |(at, name): (usize, &'static str)| {
@@ -212,7 +217,7 @@ fn bytes_under(path: &Path) -> u64 {
     }
 }
 
-pub(crate) fn table(rows: &[Row]) -> String {
+fn table(rows: &[Row]) -> String {
     let mut lines = vec![["", "kevy", "baseline", "ratio"].map(String::from).to_vec()];
     lines.extend(rows.iter().map(|row| {
         let figures = [row.kevy, row.baseline, row.ratio].map(|figure| format!("{figure:.2}"));
@@ -221,7 +226,7 @@ pub(crate) fn table(rows: &[Row]) -> String {
     aligned(&lines, 1)
 }
 
-pub(crate) fn findings(rows: &[Row], selected: &LifecycleOptions) -> Vec<String> {
+fn findings(rows: &[Row], selected: &LifecycleOptions) -> Vec<String> {
     let ceiling = selected.lifecycle_ceiling.unwrap_or(f64::INFINITY);
     rows.iter()
         .filter(|row| row.name != RESIDENT && row.ratio > ceiling)

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::control;
 use crate::error::Error;
+use crate::harness::interleaved;
 use crate::launch::{Running, Target};
 use crate::loader;
 use crate::measure::Setup;
 use crate::plan::Plan;
 use crate::reply::Reply;
-use crate::run::rotation;
 use crate::workload::{Fsync, key};
 
 /// Length of a value, in bytes.
@@ -28,7 +28,7 @@ pub(crate) const VALUE_BYTES: usize = 64;
 #[derive(Clone, Debug, clap::Args)]
 pub struct PersistenceOptions {
     /// Measure with a log on disk: SET by policy, time to load, GET while a snapshot is written
-    #[arg(id = "persistence", long = "persistence", conflicts_with_all = ["idle", "memory"])]
+    #[arg(id = "persistence", long = "persistence", group = "mode")]
     pub is_on: bool,
     /// Keys to load and to save with --persistence
     #[arg(id = "persistence_keys", long = "persistence-keys", value_name = "N", default_value = "200000", value_parser = clap::value_parser!(u64).range(1..))]
@@ -80,10 +80,10 @@ pub fn measure(
         .iter()
         .map(|target| target.logging(Fsync::Everysec))
         .collect();
-    let loads = interleaved(&targets, options.rounds, |target| {
+    let loads = interleaved(&targets, options.rounds.into(), |target| {
         loading::measure(target, setup, options.keys)
     })?;
-    let saves = interleaved(&targets, options.rounds, |target| {
+    let saves = interleaved(&targets, options.rounds.into(), |target| {
         saving::measure(target, setup, options)
     })?;
     Ok(PersistenceResult {
@@ -92,23 +92,6 @@ pub fn measure(
         loads: loading::results(&targets, &loads, &plan.baseline),
         saves: saving::results(&targets, &saves, &plan.baseline),
     })
-}
-
-/// One list per target, with one measurement per round; each target begins equally often.
-fn interleaved<T>(
-    targets: &[Target],
-    rounds: u16,
-    measure: impl Fn(&Target) -> Result<T, Error>,
-) -> Result<Vec<Vec<T>>, Error> {
-    let mut all: Vec<Vec<T>> = targets.iter().map(|_| Vec::new()).collect();
-    for round in 0..usize::from(rounds) {
-        for at in rotation(targets.len(), round) {
-            let target = &targets[at];
-            let measured = measure(target).map_err(|error| error.of_server(&target.name))?;
-            all[at].push(measured);
-        }
-    }
-    Ok(all)
 }
 
 /// Where the baseline's measurements are.

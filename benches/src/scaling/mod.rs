@@ -14,11 +14,11 @@ use self::trial::{Layout, Sample, Trial};
 use crate::cores::{self, Cores};
 use crate::error::Error;
 use crate::gate::Floor;
+use crate::harness::{Findings, Harness, Progress, turns};
 use crate::measure::Setup;
 use crate::options::Options;
 use crate::plot::{self, Ratio};
 use crate::report::{Machine, Method, Report};
-use crate::run::{Progress, rotation};
 use crate::stats::{median, paired_ratio};
 use crate::table::{aligned, two_digits};
 use crate::workload::KeySpace;
@@ -69,7 +69,16 @@ pub(crate) fn apply_defaults(options: &mut Options) {
     }
 }
 
-pub(crate) fn measure(options: &Options, scaling: &ScalingOptions) -> Result<ScalingResult, Error> {
+pub(crate) fn run(harness: &Harness<'_>, selected: &ScalingOptions) -> Result<Findings, Error> {
+    let result = measure(harness.options, selected)?;
+    harness.publish(&table(&result), &result)?;
+    if let Some(path) = &harness.options.svg {
+        write_plot(&result, path)?;
+    }
+    Ok(findings(&result, &harness.options.floor))
+}
+
+fn measure(options: &Options, scaling: &ScalingOptions) -> Result<ScalingResult, Error> {
     let cores = server_cores(options)?;
     let cases = selection::cases(options, scaling, cores.len())?;
     let bench = Bench::new(options, scaling, cores)?;
@@ -84,14 +93,12 @@ pub(crate) fn measure(options: &Options, scaling: &ScalingOptions) -> Result<Sca
         method.kevy_threads = case.shards;
         let trial = Trial::new(&bench, case)?;
         let mut samples = Layout::ALL.map(|_| Vec::new());
-        for round in 0..options.rounds() {
-            for at in rotation(samples.len(), round) {
-                let layout = Layout::ALL[at];
-                let name = format!("{case} round {}, {}", round + 1, layout.name(case.shards));
-                let sample = trial.run(layout).map_err(|error| error.of_server(&name))?;
-                progress.step(&name, sample.ops_per_s, "");
-                samples[at].push(sample);
-            }
+        for (round, at) in turns(samples.len(), options.rounds()) {
+            let layout = Layout::ALL[at];
+            let name = format!("{case} round {}, {}", round + 1, layout.name(case.shards));
+            let sample = trial.run(layout).map_err(|error| error.of_server(&name))?;
+            progress.step(&name, sample.ops_per_s, "");
+            samples[at].push(sample);
         }
         rows.push(Row::new(case, samples));
     }
@@ -168,7 +175,7 @@ fn column(rounds: &[Sample], figure: fn(&Sample) -> f64) -> Vec<f64> {
     rounds.iter().map(figure).collect()
 }
 
-pub(crate) fn table(result: &ScalingResult) -> String {
+fn table(result: &ScalingResult) -> String {
     let head = [
         "workload",
         "N",
@@ -209,7 +216,7 @@ pub(crate) fn table(result: &ScalingResult) -> String {
     aligned(&lines, 1)
 }
 
-pub(crate) fn write_plot(result: &ScalingResult, path: &Path) -> Result<(), Error> {
+fn write_plot(result: &ScalingResult, path: &Path) -> Result<(), Error> {
     let points = |is_serial: bool| -> Vec<Ratio> {
         let rows = result.rows.iter().filter(|row| row.is_serial == is_serial);
         rows.map(|row| Ratio {
@@ -226,7 +233,7 @@ pub(crate) fn write_plot(result: &ScalingResult, path: &Path) -> Result<(), Erro
     plot::write_ratios(&groups, path)
 }
 
-pub(crate) fn findings(result: &ScalingResult, floors: &[Floor]) -> Vec<String> {
+fn findings(result: &ScalingResult, floors: &[Floor]) -> Vec<String> {
     let mut findings = Vec::new();
     for row in result.rows.iter().filter(|row| !row.is_serial) {
         for floor in floors {

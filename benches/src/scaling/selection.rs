@@ -17,7 +17,7 @@ const PIPELINE: usize = 256;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ScalingOptions {
     /// Measure instead: N shards against N one-shard processes and one shard; --floor applies to the efficiency
-    #[arg(id = "scaling", long = "scaling", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "commands", "gate", "fsync", "expiry", "eviction", "scope_move", "large_values", "instructions", "no_kevy", "servers", "baseline", "cluster", "hop", "hop_floor", "generator", "count_at", "p99_budget_us"])]
+    #[arg(id = "scaling", long = "scaling", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync", "no_kevy", "servers", "baseline", "cluster", "hop", "hop_floor", "generator", "count_at", "p99_budget_us"])]
     pub(crate) is_on: bool,
     /// Workloads of --scaling [default: all]
     #[arg(long, value_delimiter = ',', value_name = "LIST", requires = "scaling")]

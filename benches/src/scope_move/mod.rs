@@ -13,6 +13,7 @@ pub(crate) use self::members::Members;
 use self::writer::Writer;
 use crate::control::{Control, Value, encode};
 use crate::error::Error;
+use crate::harness::{Findings, Harness};
 use crate::measure::Setup;
 use crate::options::Options;
 use crate::reply::Reply;
@@ -33,7 +34,7 @@ const PROBES: [&str; 2] = ["moving:probe", "other:probe"];
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ScopeMoveOptions {
     /// Measure instead: how long writes wait while a scope moves between two of three members
-    #[arg(id = "scope_move", long = "scope-move", conflicts_with_all = ["idle", "memory", "persistence", "replication", "workloads", "expiry", "commands", "gate", "fsync"])]
+    #[arg(id = "scope_move", long = "scope-move", group = "mode", conflicts_with_all = ["workloads", "commands", "gate", "fsync"])]
     pub(crate) is_on: bool,
     /// Size of the moving scope's values together, in MiB
     #[arg(long, default_value = "1024", value_name = "MIB", requires = "scope_move", value_parser = clap::value_parser!(u32).range(1..))]
@@ -91,7 +92,13 @@ impl Times {
     }
 }
 
-pub(crate) fn measure(
+pub(crate) fn run(harness: &Harness<'_>, moving: &ScopeMoveOptions) -> Result<Findings, Error> {
+    let result = measure(harness.options, &harness.setup, moving)?;
+    harness.publish(&table(&result), &result)?;
+    Ok(findings(&result, moving))
+}
+
+fn measure(
     options: &Options,
     setup: &Setup,
     moving: &ScopeMoveOptions,
@@ -243,7 +250,7 @@ fn texts(control: &mut Control, words: &[&str]) -> Result<Vec<String>, Error> {
     items.iter().map(text).collect()
 }
 
-pub(crate) fn table(result: &ScopeMoveResult) -> String {
+fn table(result: &ScopeMoveResult) -> String {
     let row = |name: String, times: &Times, keys: String| {
         vec![
             name,
@@ -275,7 +282,7 @@ pub(crate) fn table(result: &ScopeMoveResult) -> String {
     aligned(&rows, 1)
 }
 
-pub(crate) fn findings(result: &ScopeMoveResult, options: &ScopeMoveOptions) -> Vec<String> {
+fn findings(result: &ScopeMoveResult, options: &ScopeMoveOptions) -> Vec<String> {
     let mut findings = Vec::new();
     for (number, round) in (1..).zip(&result.rounds) {
         if round.keys != round.expected_keys {
