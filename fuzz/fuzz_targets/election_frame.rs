@@ -90,7 +90,7 @@ fn member(mut input: Bytes, stems: &[&str], stream_port: Option<u16>) {
 
 /// A host for which everything succeeds at once.
 fn serve((domain, peers): (&mut Domain, &Peers)) {
-    domain.local_mut().wishes.priority = Some(0);
+    domain.local_mut().preferences.priority = Some(0);
     if domain.duty() == Duty::Ready {
         domain.begin_opening();
         let start = Position {

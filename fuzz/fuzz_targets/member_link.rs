@@ -16,8 +16,8 @@ use kevy_log::DiskAction;
 use kevy_member::group::{Feeds, Host, Member, Recovered};
 use kevy_member::{Action, LinkId, MemberConfig, Policy, Router, Stores};
 use kevy_proto::domain::{
-    Ballot, Copies, Copy, Frame, Heartbeat, Note, PREAMBLE, Position, Regions, Resignation,
-    RoleName, State, Status, Wishes,
+    Ballot, Copies, Copy, Frame, Heartbeat, Note, PREAMBLE, Position, Preferences, Regions,
+    Resignation, RoleName, State, Status,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::SCOPE_MEMORY_FILE;
@@ -167,7 +167,7 @@ fn heartbeat(table: u32) -> Frame {
                 ..Copy::default()
             },
         ),
-        wishes: Wishes::default(),
+        preferences: Preferences::default(),
     };
     Frame::Heartbeat(
         Heartbeat {
@@ -176,7 +176,7 @@ fn heartbeat(table: u32) -> Frame {
             table,
             round: 1,
             echo: None,
-            is_sick: false,
+            is_unhealthy: false,
             stream_port: None,
             domains: STEMS.map(status).into(),
         },

@@ -28,11 +28,12 @@ impl Contact {
 
     /// The process that was first heard at `run` has echoed the ping of `sent_at`.
     pub fn echo(&mut self, run: Instant, sent_at: Instant, lease: Duration, now: Instant) {
-        let series = (self.echoed).filter(|of| of.run == run && now < of.last_sent + lease);
+        let series =
+            (self.echoed).filter(|series| series.run == run && now < series.last_sent + lease);
         self.echoed = Some(Echoes {
             run,
-            first_received: series.map_or(now, |of| of.first_received),
-            last_sent: series.map_or(sent_at, |of| of.last_sent.max(sent_at)),
+            first_received: series.map_or(now, |series| series.first_received),
+            last_sent: series.map_or(sent_at, |series| series.last_sent.max(sent_at)),
         });
     }
 
@@ -43,6 +44,6 @@ impl Contact {
 
     /// When the last ping was sent that the peer has echoed.
     pub fn echoed_at(&self) -> Option<Instant> {
-        self.echoed.map(|of| of.last_sent)
+        self.echoed.map(|series| series.last_sent)
     }
 }

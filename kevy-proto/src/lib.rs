@@ -24,6 +24,7 @@ extern crate alloc;
 #[doc(hidden)]
 pub mod block_queue;
 pub mod command;
+mod compat;
 mod contact;
 #[doc(hidden)]
 pub mod domain;

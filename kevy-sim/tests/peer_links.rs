@@ -1,6 +1,6 @@
 //! The simulated host's connections between nodes: asked for by one shard, accepted by another, refused, or not possible.
 
-use kevy_node::host::{Clock, Door, Event, Patience, Received, Sent, Slot, Transport};
+use kevy_node::host::{Clock, ConnectionKind, Event, Received, Sent, Slot, Transport, WaitLimit};
 use kevy_proto::ids::ShardId;
 use kevy_sim::swarm::Options;
 use kevy_sim::trace::Trace;
@@ -61,7 +61,7 @@ fn send(host: &mut ShardHost, slot: Slot, mut bytes: &[u8]) {
 
 async fn next_events(host: &mut ShardHost) -> Vec<Event> {
     let mut events = Vec::new();
-    let patience = Patience {
+    let patience = WaitLimit {
         none: false,
         deadline: host.now().monotonic + Duration::from_secs(1),
         expects_messages: false,
@@ -77,7 +77,10 @@ fn echo(mut seat: Seat) -> Running {
         loop {
             for event in next_events(&mut seat.host).await {
                 if let Event::Connected { peer, .. } = &event {
-                    assert_eq!((peer.door, peer.connected_total), (Door::Replication, 0));
+                    assert_eq!(
+                        (peer.door, peer.connected_total),
+                        (ConnectionKind::Replication, 0)
+                    );
                     assert_eq!(seat.shard, ShardId(0), "it serves the ports of all shards");
                 } else if let Event::Readable(slot) = event {
                     let (bytes, ended) = read(&mut seat.host, slot);
@@ -112,7 +115,10 @@ fn ask(mut seat: Seat, told: Told) -> Running {
         while told.borrow().len() < asked.len() {
             for event in next_events(&mut seat.host).await {
                 if let Event::Connected { slot, peer } = event {
-                    assert_eq!((peer.door, peer.connected_total), (Door::Upstream(0), 0));
+                    assert_eq!(
+                        (peer.door, peer.connected_total),
+                        (ConnectionKind::Upstream(0), 0)
+                    );
                     send(&mut seat.host, slot, b"hello, primary");
                 } else if let Event::NotConnected { number, reason } = event {
                     let new = told.borrow_mut().insert(format!("{number} {reason}"));

@@ -3,7 +3,7 @@
 use crate::glommio_host::clock::HostClock;
 use crate::glommio_host::entropy::HostEntropy;
 use crate::startup::data_directory;
-use crate::transfer::{Progress, STANDARD_STREAM, ToldDisk, TransferError, say};
+use crate::transfer::{Progress, ProgressDisk, STANDARD_STREAM, TransferError, say};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_lite::future::block_on;
@@ -101,7 +101,7 @@ impl Export {
             now: HostClock::start().now(),
         };
         let mut progress = Progress::new("export: reading", self.size_bytes()?);
-        let mut disk = ToldDisk::new(&self.dir, &mut progress, 0);
+        let mut disk = ProgressDisk::new(&self.dir, &mut progress, 0);
         let (keyspaces, changes) = block_on(load_with_libraries(&mut disk, &opener))
             .map_err(|fault| TransferError::data(&self.dir, &fault))?;
         let mut contents = Contents {
@@ -217,9 +217,11 @@ pub(crate) fn write_keys(
     let keyspaces = &contents.keyspaces;
     let databases: BTreeSet<u32> = keyspaces.iter().flat_map(Keyspace::databases).collect();
     let entries = |&database: &u32| {
-        let all = keyspaces.iter().flat_map(move |of| {
-            let access = of.access_reader(now);
-            of.entries_of(database).map(move |entry| (entry, access))
+        let all = keyspaces.iter().flat_map(move |keyspace| {
+            let access = keyspace.access_reader(now);
+            keyspace
+                .entries_of(database)
+                .map(move |entry| (entry, access))
         });
         all.filter(move |(entry, _)| entry.deadline().is_none_or(|at| at > now))
     };

@@ -19,7 +19,11 @@ impl Info {
 
     fn of_pairs<'a>(pairs: impl Iterator<Item = &'a str>, separator: char) -> Self {
         let pairs = pairs.filter_map(|pair| pair.split_once(separator));
-        Self(pairs.map(|(name, of)| (name.into(), of.into())).collect())
+        Self(
+            pairs
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
+        )
     }
 
     pub(crate) fn text(&self, name: &str) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! A running server: one glommio executor with one shard per core, from the first check to the last exit code.
 
-mod seat;
+mod launch;
 
 use crate::glommio_host::adaptation;
 use crate::glommio_host::clock::HostClock;
@@ -10,7 +10,7 @@ use crate::glommio_host::mesh::{Doorbell, MeshPort, mesh};
 use crate::glommio_host::network::DOORBELL;
 use crate::glommio_host::probe;
 use crate::glommio_host::runtime::{Running, Runtime};
-use crate::history::Keeper;
+use crate::history::Archiver;
 use crate::import::{Preload, load_at_start};
 use crate::memory::BackgroundReclaimer;
 use crate::metrics::{self, Board};
@@ -23,7 +23,7 @@ use futures_lite::future::block_on;
 use kevy_log::fs::FileDisk;
 use kevy_node::election::{MemberConfig, read_ballot};
 use kevy_node::healing::{DataSource, set_damaged_files_aside};
-use kevy_node::host::{Clock, Door, Entropy};
+use kevy_node::host::{Clock, ConnectionKind, Entropy};
 use kevy_node::internal::Message;
 use kevy_node::log::{JournalConfig, Opener, open_directory};
 use kevy_node::restart::Restart;
@@ -32,8 +32,8 @@ use kevy_node::settings::internal::{Configuration, Settings};
 use kevy_node::shard::GroupMemory;
 use kevy_node::shard::Process;
 use kevy_node::switching::{prepare_restart, resume_removed_scopes};
+use launch::launches;
 use mio::{Poll, Waker};
-use seat::seats;
 use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -257,8 +257,8 @@ fn run_shards(
     (journals, preload): (Vec<JournalConfig>, Vec<Preload>),
     member: &Memories,
 ) -> Result<Option<Restart>, StartError> {
-    let addresses_for_replicas = addresses(&listeners, |door| door == Door::Replication);
-    let addresses = addresses(&listeners, Door::is_for_clients);
+    let addresses_for_replicas = addresses(&listeners, |door| door == ConnectionKind::Replication);
+    let addresses = addresses(&listeners, ConnectionKind::is_for_clients);
     let plan = Plan::new(settings);
     let (polls, doorbells) =
         doorbells(settings.server.threads).map_err(StartError::while_doing("create pollers"))?;
@@ -273,24 +273,24 @@ fn run_shards(
     let idleness =
         Idleness::for_shards(&polls).map_err(StartError::while_doing("share pollers"))?;
     let ends = (ports, gauges, polls.into_iter().zip(idleness).collect());
-    let mut seats = seats(settings, common, &plan, ends, listeners, &doorbells);
-    let history = Keeper::start(Path::new(&settings.server.dir))
+    let mut launches = launches(settings, common, &plan, ends, listeners, &doorbells);
+    let history = Archiver::start(Path::new(&settings.server.dir))
         .map_err(StartError::while_doing("start a thread"))?;
-    for seat in &mut seats {
-        seat.archive = Some(history.archive());
-        seat.config.election = member.election;
-        seat.group.clone_from(&member.group);
-        seat.config.scopes.clone_from(&member.scopes);
+    for launch in &mut launches {
+        launch.archive = Some(history.archive());
+        launch.config.election = member.election;
+        launch.group.clone_from(&member.group);
+        launch.config.scopes.clone_from(&member.scopes);
     }
-    for (seat, journal) in seats.iter_mut().zip(journals) {
-        seat.config.journal = Some(journal);
+    for (launch, journal) in launches.iter_mut().zip(journals) {
+        launch.config.journal = Some(journal);
     }
-    seats[0].preload = preload;
+    launches[0].preload = preload;
     let (ready, all_ready) = channel();
-    let mut running = Vec::with_capacity(seats.len());
+    let mut running = Vec::with_capacity(launches.len());
     let mut result = Ok(None);
-    for seat in seats {
-        match seat.start(ready.clone()) {
+    for launch in launches {
+        match launch.start(ready.clone()) {
             Ok(executor) => running.push(executor),
             Err(error) => result = result.and(Err(error)),
         }
@@ -330,7 +330,7 @@ fn end(executor: Running, shard: u16) -> Result<Option<Restart>, StartError> {
 }
 
 /// Lists each address of the listeners that `are_meant` selects once, in the order of the shards.
-fn addresses(listeners: &ListenersByShard, are_meant: impl Fn(Door) -> bool) -> String {
+fn addresses(listeners: &ListenersByShard, are_meant: impl Fn(ConnectionKind) -> bool) -> String {
     let mut shown: Vec<String> = Vec::new();
     let listeners = listeners.iter().flatten();
     for listener in listeners.filter(|listener| are_meant(listener.door())) {

@@ -243,13 +243,13 @@ impl Pieces {
 
 /// A data directory that reports its reads and writes as progress.
 #[derive(Debug)]
-pub(crate) struct ToldDisk<'p> {
+pub(crate) struct ProgressDisk<'p> {
     disk: FileDisk,
     progress: &'p mut Progress,
     keys: usize,
 }
 
-impl<'p> ToldDisk<'p> {
+impl<'p> ProgressDisk<'p> {
     /// The files of `directory`, which exists. `progress` reports `keys` keys.
     pub(crate) fn new(directory: &Path, progress: &'p mut Progress, keys: usize) -> Self {
         Self {
@@ -260,7 +260,7 @@ impl<'p> ToldDisk<'p> {
     }
 }
 
-impl Disk for ToldDisk<'_> {
+impl Disk for ProgressDisk<'_> {
     async fn perform(&mut self, file: &str, action: DiskAction) -> DiskResult {
         let written = match &action {
             DiskAction::Write { bytes, .. } | DiskAction::Replace(bytes) => bytes.len(),
@@ -288,7 +288,7 @@ pub(crate) struct Progress {
     /// The total number of bytes, or 0 if it is unknown.
     total: u64,
     done: u64,
-    told: Instant,
+    reported_at: Instant,
 }
 
 impl Progress {
@@ -298,15 +298,15 @@ impl Progress {
             what,
             total: total_bytes,
             done: 0,
-            told: Instant::now(),
+            reported_at: Instant::now(),
         }
     }
 
     /// Adds `bytes` to the progress. `keys` is the number of keys so far.
     pub(crate) fn advance(&mut self, bytes: u64, keys: usize) {
         self.done += bytes;
-        if self.told.elapsed() >= TELL_EVERY {
-            self.told = Instant::now();
+        if self.reported_at.elapsed() >= TELL_EVERY {
+            self.reported_at = Instant::now();
             eprintln!("{}", self.line(keys));
         }
     }

@@ -3,7 +3,7 @@
 
 use super::fault::{Fault, Origin, nearest, plain, quoted};
 use super::kind::Invalid;
-use super::redis::{self, Said};
+use super::redis::{self, DeferredDirectives};
 use super::{Include, MAX_SHARDS};
 use crate::internal::{Row, Settings, rows};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(super) struct Draft {
     pub(super) settings: Settings,
     pub(super) faults: Vec<Fault>,
     pub(super) warnings: Vec<Fault>,
-    pub(super) said: Said,
+    pub(super) deferred: DeferredDirectives,
     /// Who set a directive last, by its name.
     origins: BTreeMap<&'static str, Origin>,
     /// Directives with an invalid value. Checks across several settings skip them.

@@ -132,7 +132,7 @@ impl Membership {
         let mut members = self.members().to_vec();
         for member in members
             .iter_mut()
-            .filter(|of| of.elect_port == of.client_port)
+            .filter(|member| member.elect_port == member.client_port)
         {
             let port = member.client_port;
             member.elect_port = match base {
@@ -156,7 +156,9 @@ impl Membership {
     pub fn including(mut self, former: &str) -> Self {
         let own = self.own().id;
         for member in former.split(',').flat_map(Member::parse) {
-            if let Err(at) = self.members.binary_search_by_key(&member.id, |of| of.id)
+            if let Err(at) = self
+                .members
+                .binary_search_by_key(&member.id, |member| member.id)
                 && self.members.len() < MAX_MEMBERS
             {
                 self.own += usize::from(member.id < own);

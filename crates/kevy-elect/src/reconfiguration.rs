@@ -135,7 +135,10 @@ impl Reconfiguration {
     /// Whether `id` is to be removed, and all others run without it. If it is the primary, it has to hand over now.
     pub fn is_leaving(&self, id: &NodeId, now: Instant) -> bool {
         self.proposal().is_some_and(|new| {
-            !new.contains(id) && self.lacking(new, now, |of| self.agrees(of)).is_empty()
+            !new.contains(id)
+                && self
+                    .lacking(new, now, |status| self.agrees(status))
+                    .is_empty()
         })
     }
 
@@ -158,12 +161,12 @@ impl Reconfiguration {
         let list = &self.list;
         let all = [&list.members, &list.next]
             .into_iter()
-            .max_by_key(|of| of.len())?;
+            .max_by_key(|ids| ids.len())?;
         if configured == checksum_of(all) {
             return None;
         }
         let missing = all.iter().find(|id| {
-            let others: Vec<_> = all.iter().copied().filter(|of| of != *id).collect();
+            let others: Vec<_> = all.iter().copied().filter(|member| member != *id).collect();
             checksum_of(&others) == configured
         })?;
         Some(&self.membership.members()[self.membership.index_of(missing)?])
@@ -215,7 +218,10 @@ impl Reconfiguration {
             return;
         }
         let old = &self.list.members;
-        let stored = old.len() - self.lacking(old, now, |of| of.list == self.list).len();
+        let stored = old.len()
+            - self
+                .lacking(old, now, |status| status.list == self.list)
+                .len();
         if (stored > old.len() / 2 || self.mutation.is(Mutation::ChangeWithoutMajority))
             && let Some(version) = self.list.version.checked_add(1)
         {
@@ -230,7 +236,7 @@ impl Reconfiguration {
     }
 
     fn awaited(&self, new: &[NodeId], now: Instant) -> Vec<NodeId> {
-        self.lacking(new, now, |of| self.agrees(of) && of.is_ready)
+        self.lacking(new, now, |status| self.agrees(status) && status.is_ready)
     }
 
     /// What a member that is up has said last.
@@ -255,7 +261,9 @@ impl Reconfiguration {
     pub fn change(&self, now: Instant) -> Change {
         let (list, configured) = (&self.list, self.membership.configured());
         if !list.next.is_empty() {
-            return Change::Pending(self.lacking(&list.members, now, |of| of.list == *list));
+            return Change::Pending(
+                self.lacking(&list.members, now, |status| status.list == *list),
+            );
         }
         let Some(new) = self.proposal() else {
             return match (list.members == configured, self.is_durable) {
@@ -265,7 +273,7 @@ impl Reconfiguration {
             };
         };
         let known = [self.checksum(), self.membership.checksum()];
-        let is_third = |of: &ListStatus| !known.contains(&of.configured);
+        let is_third = |status: &ListStatus| !known.contains(&status.configured);
         let others = new.iter().copied();
         let others: Vec<_> = others
             .filter(|id| self.said(id, now).is_some_and(is_third))

@@ -200,7 +200,7 @@ pub fn count_registers(registers: &[u8]) -> i64 {
     groups.iter().for_each(|group| add(group));
     add(rest);
     estimate::estimate(&core::array::from_fn(|value| {
-        histograms.iter().map(|of| of[value]).sum()
+        histograms.iter().map(|histogram| histogram[value]).sum()
     }))
 }
 

@@ -256,7 +256,9 @@ async fn numbers(disk: &mut impl Disk) -> Result<Vec<u64>, DirectoryFault> {
     let names = entries(disk, ALL_ENTRIES).await?;
     let number = |name: &String| name.strip_prefix(ASIDE_PREFIX)?.parse::<i64>().ok();
     let numbers = names.iter().filter_map(number);
-    let mut numbers: Vec<_> = numbers.filter_map(|of| u64::try_from(of).ok()).collect();
+    let mut numbers: Vec<_> = numbers
+        .filter_map(|number| u64::try_from(number).ok())
+        .collect();
     numbers.sort_unstable();
     Ok(numbers)
 }

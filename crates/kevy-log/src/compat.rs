@@ -1,6 +1,8 @@
 //! Released items that kevy no longer uses. They served a log and a stream for each shard.
 #![expect(deprecated, reason = "released items have to keep working")]
 
+pub(crate) mod names;
+
 use crate::replay::{changes_libraries, replay_selected};
 use crate::{Journal, Loader, SnapshotReader};
 use kevy_engine::Keyspace;

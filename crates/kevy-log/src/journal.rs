@@ -67,10 +67,10 @@ pub struct Journal {
     segment_bytes: u64,
     /// What the log tells about transactions.
     pub(crate) survey: Survey,
-    chore: Chore,
-    /// A disk operation for `chore` is running.
-    is_chore_busy: bool,
-    chore_retry_at: Option<Instant>,
+    file_job: FileJob,
+    /// A disk operation for `file_job` is running.
+    is_file_job_busy: bool,
+    file_job_retry_at: Option<Instant>,
     snapshot: Option<SnapshotWriter>,
     backoff: backoff::Backoff,
     /// Every transaction that the snapshot holds is durable on all shards.
@@ -102,7 +102,7 @@ pub struct Journal {
 
 /// The next step of maintenance on the set of files, such as starting a segment or replacing the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Chore {
+enum FileJob {
     None,
     /// The segment is synced to its end.
     Drain,
@@ -119,7 +119,7 @@ enum Chore {
 
 /// The outcome of a completed journal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum JournalNews {
+pub enum JournalEvent {
     /// Nothing that anybody waits for.
     Nothing,
     /// More of the log is durable.
@@ -154,9 +154,9 @@ impl Journal {
             config,
             writer,
             survey,
-            chore: Chore::Drain,
-            is_chore_busy: false,
-            chore_retry_at: None,
+            file_job: FileJob::Drain,
+            is_file_job_busy: false,
+            file_job_retry_at: None,
             snapshot: None,
             backoff: backoff::Backoff::default(),
             derived_bytes: 0,
@@ -247,7 +247,7 @@ impl Journal {
     /// shard holds.
     pub fn is_at_rest(&self) -> bool {
         self.is_open
-            && self.chore == Chore::None
+            && self.file_job == FileJob::None
             && self.snapshot.is_none()
             && self.synced() == self.end()
     }
@@ -276,7 +276,7 @@ impl Journal {
         let operation = self.writer.poll_operation(now);
         operation
             .map(|operation| self.on_segment(operation))
-            .or_else(|| self.poll_chore(now))
+            .or_else(|| self.poll_file_job(now))
             .or_else(|| self.poll_snapshot())
             .or_else(|| self.poll_removal())
     }
@@ -285,14 +285,14 @@ impl Journal {
     /// synced beforehand.
     fn roll_if_long(&mut self) {
         let limit = self.writer.segment_start() + self.segment_bytes;
-        if self.writer.end() < limit || self.chore != Chore::None || !self.is_open {
+        if self.writer.end() < limit || self.file_job != FileJob::None || !self.is_open {
             return;
         }
         if self.writer.synced() < limit {
             return self.writer.request_sync();
         }
         self.writer.roll();
-        self.chore = Chore::Drain;
+        self.file_job = FileJob::Drain;
     }
 
     /// The next write to the log, for a host that writes on the caller's thread and leaves all else to another.
@@ -324,37 +324,39 @@ impl Journal {
         }
     }
 
-    fn poll_chore(&mut self, now: Instant) -> Option<DiskOperation> {
-        if self.is_chore_busy || self.chore_retry_at.is_some_and(|at| now < at) {
+    fn poll_file_job(&mut self, now: Instant) -> Option<DiskOperation> {
+        if self.is_file_job_busy || self.file_job_retry_at.is_some_and(|at| now < at) {
             return None;
         }
-        if self.chore == Chore::Drain && self.writer.has_drained() {
-            self.chore = Chore::Header;
+        if self.file_job == FileJob::Drain && self.writer.has_drained() {
+            self.file_job = FileJob::Header;
         }
         self.adopt_snapshot_if_ready();
         self.begin_checkpoint_if_due();
         let shard = self.config.manifest.shard;
         let next_segment = || Arc::from(self.config.files.segment(shard, self.next_segment()));
-        let (file, action) = match &self.chore {
-            Chore::None | Chore::Drain => return None,
-            Chore::Header => {
+        let (file, action) = match &self.file_job {
+            FileJob::None | FileJob::Drain => return None,
+            FileJob::Header => {
                 let header = self.header(FileKind::Log, self.writer.synced());
                 let bytes = Bytes::copy_from_slice(&header.encode());
                 (next_segment(), DiskAction::Write { offset: 0, bytes })
             }
-            Chore::HeaderSync => (next_segment(), DiskAction::Sync),
-            Chore::Backlog(text, manifest) => {
+            FileJob::HeaderSync => (next_segment(), DiskAction::Sync),
+            FileJob::Backlog(text, manifest) => {
                 let name = self.config.files.backlog(shard, manifest.segments.0);
                 (name.into(), DiskAction::Replace(text.clone()))
             }
-            Chore::Checkpoint(text) => (CHECKPOINT_FILE.into(), DiskAction::Replace(text.clone())),
-            Chore::Manifest(manifest) => {
+            FileJob::Checkpoint(text) => {
+                (CHECKPOINT_FILE.into(), DiskAction::Replace(text.clone()))
+            }
+            FileJob::Manifest(manifest) => {
                 let text = Bytes::from(manifest.to_string());
                 let name = self.config.files.manifest(shard);
                 (name.into(), DiskAction::Replace(text))
             }
         };
-        self.is_chore_busy = true;
+        self.is_file_job_busy = true;
         Some(DiskOperation {
             task: DiskTask::Files,
             file,
@@ -379,8 +381,8 @@ impl Journal {
 
     /// When [`Journal::poll_operation`] is to be called at the latest, if anything is left to be done.
     pub fn deadline(&self) -> Option<Instant> {
-        let chore = self.chore_retry_at;
-        Instant::earliest(&[self.writer.deadline(), chore])
+        let file_job = self.file_job_retry_at;
+        Instant::earliest(&[self.writer.deadline(), file_job])
     }
 
     fn next_segment(&self) -> u64 {

@@ -68,6 +68,9 @@ pub use backlog::{BacklogRange, BacklogReader};
 pub use block::{Compressor, compress_entries, compress_unsorted, expand_entries};
 #[doc(hidden)]
 pub use checkpoint::{CHECKPOINT_FILE, Checkpoint, ShardImage};
+pub use compat::names::JournalNews;
+#[doc(hidden)]
+pub use compat::names::ScrubNews;
 #[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{IncomingSnapshot, ReceivedSnapshot};
 pub use directory::{
@@ -77,7 +80,7 @@ pub use directory_writer::DirectoryWriter;
 pub use disk::{Disk, at_once};
 pub use file_inspection::{Count, FileInspection, FileState};
 pub use inspection::{Inspection, Leftover, ShardInspection, inspect_directory, is_damaged};
-pub use journal::{Journal, JournalConfig, JournalNews, SEGMENT_BYTES};
+pub use journal::{Journal, JournalConfig, JournalEvent, SEGMENT_BYTES};
 pub use load_fault::{LoadFault, LoadReason};
 pub use loader::{Loader, PIECE_BYTES};
 #[doc(hidden)]
@@ -96,7 +99,7 @@ pub use replay::replay;
 pub use replay::{COMMANDS, Effect, Replayer, changes_libraries, prefetcher};
 pub use rollback::check_rollback;
 #[doc(hidden)]
-pub use scrub::{Scrub, ScrubNews};
+pub use scrub::{Scrub, ScrubEvent};
 #[doc(hidden)]
 pub use small_file::{SmallFile, SmallFileEvent};
 pub use snapshot::SnapshotWriter;

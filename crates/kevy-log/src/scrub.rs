@@ -32,7 +32,7 @@ pub struct Scrub {
 /// What has become of an operation.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum ScrubNews {
+pub enum ScrubEvent {
     /// Nothing to report.
     Nothing,
     /// All files are intact.
@@ -118,14 +118,14 @@ impl Scrub {
 
     /// Takes the result of the pending operation. The host reports a bad sector as `InvalidData`.
     /// There is no `journal` if the log was switched off.
-    pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubNews {
+    pub fn handle(&mut self, journal: Option<&Journal>, result: &DiskResult) -> ScrubEvent {
         self.is_busy = false;
         let read_bytes = result.as_ref().map_or(PIECE_BYTES, bytes::Bytes::len);
         self.debt_bytes += read_bytes.max(BLOCK_BYTES) as i64;
         self.pass
             .take_if(|pass| journal.is_none_or(|journal| pass.is_outdated(journal)));
         let Some(pass) = &mut self.pass else {
-            return ScrubNews::Nothing;
+            return ScrubEvent::Nothing;
         };
         let checked = match result {
             Ok(bytes) => pass.check(bytes),
@@ -134,19 +134,19 @@ impl Scrub {
             Err(_) => Ok(false),
         };
         match (checked, pass.step) {
-            (Ok(false), _) => ScrubNews::Nothing,
+            (Ok(false), _) => ScrubEvent::Nothing,
             (Ok(true), _) => {
                 self.pass = None;
-                ScrubNews::Passed
+                ScrubEvent::Passed
             }
             (Err(damage), Step::Layout | Step::RewriteLayout) => {
                 pass.step = Step::RewriteLayout;
-                ScrubNews::Damaged(damage)
+                ScrubEvent::Damaged(damage)
             }
             (Err(damage), Step::Manifest | Step::File(..)) => {
                 self.damaged = Some((pass.layout, pass.image.manifest.segments.1));
                 self.pass = None;
-                ScrubNews::Damaged(damage)
+                ScrubEvent::Damaged(damage)
             }
         }
     }
@@ -198,7 +198,8 @@ impl Pass {
             Step::RewriteLayout => Step::Manifest,
             Step::Manifest => {
                 text().parse::<Manifest>().map_err(damaged)?;
-                let snapshot = |of: crate::SnapshotFile| Step::File(FileKind::Snapshot, of.number);
+                let snapshot =
+                    |file: crate::SnapshotFile| Step::File(FileKind::Snapshot, file.number);
                 manifest
                     .snapshot
                     .map_or(Step::File(FileKind::Log, first), snapshot)

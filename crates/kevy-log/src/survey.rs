@@ -324,9 +324,9 @@ pub(crate) fn short_ends(surveys: &[Survey]) -> Option<Ends> {
 pub(crate) fn truncation(surveys: &[Survey], shard: ShardId) -> Option<LoadFault> {
     let own = surveys.get(shard.index())?;
     let is_short = |needs: &[(ShardId, u64)]| {
-        needs
-            .iter()
-            .any(|(of, needed)| *of == shard && own.end.is_some_and(|end| end < *needed))
+        needs.iter().any(|(needed_shard, needed)| {
+            *needed_shard == shard && own.end.is_some_and(|end| end < *needed)
+        })
     };
     let lacks = |(run, id, part): &(u64, TransactionId, OpenPart)| {
         is_short(&part.needs)

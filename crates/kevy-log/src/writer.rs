@@ -385,12 +385,12 @@ impl LogWriter {
         }
     }
 
-    /// Completes the pending write. `well` says whether it succeeded.
-    pub fn handle_written(&mut self, well: bool, now: Instant) {
+    /// Completes the pending write. `succeeded` says whether it succeeded.
+    pub fn handle_written(&mut self, succeeded: bool, now: Instant) {
         let Some((start, end)) = self.writing.take() else {
             return;
         };
-        if !well {
+        if !succeeded {
             return self.fail(now);
         }
         // If a failed sync has moved `written` back meanwhile, this write must be repeated.
@@ -400,13 +400,13 @@ impl LogWriter {
         }
     }
 
-    /// Completes the pending sync. `well` says whether it succeeded.
-    pub fn handle_synced(&mut self, well: bool, now: Instant) {
+    /// Completes the pending sync. `succeeded` says whether it succeeded.
+    pub fn handle_synced(&mut self, succeeded: bool, now: Instant) {
         let Some(end) = self.syncing.take() else {
             return;
         };
-        self.has_failed_sync = !well;
-        if !well {
+        self.has_failed_sync = !succeeded;
+        if !succeeded {
             self.sync_up_to = self.sync_up_to.max(end);
             // The kernel may have dropped the pages it could not write: what was written since is written again.
             self.written = self.synced;
@@ -777,27 +777,27 @@ mod tests {
                 if rng.below(3) == 0
                     && let Some((offset, bytes)) = writes.pop_front()
                 {
-                    let well = rng.below(10) > 0;
-                    let count = if well {
+                    let succeeded = rng.below(10) > 0;
+                    let count = if succeeded {
                         bytes.len()
                     } else {
                         rng.below(bytes.len() as u64) as usize
                     };
                     cache.resize(cache.len().max(offset + count), 0);
                     cache[offset..offset + count].copy_from_slice(&bytes[..count]);
-                    log.handle_written(well, now);
+                    log.handle_written(succeeded, now);
                 }
                 if rng.below(3) == 0
                     && let Some(content) = syncs.pop_front()
                 {
-                    let well = rng.below(10) > 0;
-                    if well {
+                    let succeeded = rng.below(10) > 0;
+                    if succeeded {
                         disk = content;
                     } else {
                         // The kernel drops the dirty pages.
                         cache.clone_from(&disk);
                     }
-                    log.handle_synced(well, now);
+                    log.handle_synced(succeeded, now);
                 }
                 let durable = ends.iter().filter(|end| **end <= log.synced()).count();
                 let read = read_back(&disk);

@@ -264,7 +264,7 @@ pub(super) fn register(stack: &mut Stack<'_>, context: &mut Context<'_>) -> Resu
     // The copies are counted, since one large Lua string could be the description of every function.
     context.run.registered_bytes += name.len() + description.as_ref().map_or(0, String::len);
     check_size(context.run.registered_bytes)?;
-    let code = Code::of_function(name.clone(), context.lasting.keeper.keep(stack)?, flags);
+    let code = Code::of_function(name.clone(), context.lasting.anchors.keep(stack)?, flags);
     functions.push(Registered {
         name,
         description,

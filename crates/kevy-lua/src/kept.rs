@@ -7,27 +7,27 @@ use std::sync::Arc;
 
 /// Keeps values of one state alive. Holds the numbers of those that nobody refers to any more.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Keeper(Arc<Mutex<Vec<i32>>>);
+pub(crate) struct Anchors(Arc<Mutex<Vec<i32>>>);
 
 /// A value that is kept until this is dropped, on whatever thread.
 #[derive(Debug)]
 pub(crate) struct Kept {
-    keeper: Keeper,
+    anchors: Anchors,
     number: i32,
 }
 
-impl Keeper {
+impl Anchors {
     /// Pops a value and keeps it.
     pub(crate) fn keep(&self, stack: &mut Stack<'_>) -> Result<Kept, Raised> {
         self.release_dropped(stack);
         Ok(Kept {
             number: stack.keep()?,
-            keeper: self.clone(),
+            anchors: self.clone(),
         })
     }
 
     pub(crate) fn has(&self, kept: &Kept) -> bool {
-        Arc::ptr_eq(&self.0, &kept.keeper.0)
+        Arc::ptr_eq(&self.0, &kept.anchors.0)
     }
 
     pub(crate) fn push(&self, stack: &mut Stack<'_>, kept: &Kept) -> Result<Slot, Raised> {
@@ -46,6 +46,6 @@ impl Keeper {
 
 impl Drop for Kept {
     fn drop(&mut self) {
-        self.keeper.0.lock().push(self.number);
+        self.anchors.0.lock().push(self.number);
     }
 }

@@ -97,7 +97,7 @@ impl Vm {
         let kept = self
             .compile(code, c"@user_script", GLOBALS, before)
             .and_then(|()| {
-                let kept = self.lasting.keeper.keep(&mut self.state.stack());
+                let kept = self.lasting.anchors.keep(&mut self.state.stack());
                 kept.map_err(|raised| ErrorReply::Quoting(raised.into_reply_text()))
             });
         self.clean_up();
@@ -113,7 +113,7 @@ impl Vm {
 
     /// A function of a library; `None` if another `Vm` has loaded it.
     pub fn function(&self, function: &Registered) -> Option<Code> {
-        let is_ours = self.lasting.keeper.has(&function.code.0.function);
+        let is_ours = self.lasting.anchors.has(&function.code.0.function);
         is_ours.then(|| function.code.clone())
     }
 
@@ -158,7 +158,7 @@ impl Vm {
             self.show_to_functions(GLOBALS)?;
         }
         let stack = &mut self.state.stack();
-        let function = self.lasting.keeper.push(stack, &code.function)?;
+        let function = self.lasting.anchors.push(stack, &code.function)?;
         if code.is_function {
             set_arguments(stack, None, None)?;
             push_strings(stack, keys)?;

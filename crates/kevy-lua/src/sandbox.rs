@@ -6,7 +6,7 @@
 use super::call::{Context, Run};
 use super::fault::{Fault, note_place};
 use super::ffi::{Callback, MEMORY_BYTES, Slot, Stack, State};
-use super::kept::Keeper;
+use super::kept::Anchors;
 use super::libraries::{self, Random};
 use super::limit::Limit;
 use super::raised::Raised;
@@ -59,7 +59,7 @@ pub struct Vm {
 #[derive(Default)]
 pub(crate) struct Lasting {
     pub(crate) random: Random,
-    pub(crate) keeper: Keeper,
+    pub(crate) anchors: Anchors,
     /// The last command of a script, and its reply.
     pub(crate) request: RequestBuffer,
     pub(crate) reply: BytesMut,
@@ -162,7 +162,9 @@ impl Vm {
     /// Forgets all compiled scripts, and frees them.
     pub fn forget_scripts(&mut self) {
         self.scripts = HashMap::default();
-        self.lasting.keeper.release_dropped(&mut self.state.stack());
+        self.lasting
+            .anchors
+            .release_dropped(&mut self.state.stack());
         self.state.collect_garbage();
         self.collect_above_bytes = KEPT_GARBAGE_BYTES;
     }
@@ -195,7 +197,7 @@ impl Vm {
     #[cold]
     fn collect_garbage(&mut self) {
         let stack = &mut self.state.stack();
-        self.lasting.keeper.release_dropped(stack);
+        self.lasting.anchors.release_dropped(stack);
         self.state.collect_garbage();
         if self.used_bytes() > COMPILED_BYTES && !self.scripts.is_empty() {
             self.forget_scripts();

@@ -24,7 +24,7 @@ const DRIVE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member of another group is shown in `INFO` after its last message.
 const SHOWN_FOR: Duration = Duration::from_secs(5);
 /// For how long the test write may fail or hang. It is well below the lease, so that a sick primary can still keep its role.
-const PROBE_PATIENCE: Duration = Duration::from_millis(1500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The addresses with which a member last ran, for [`Membership::including`]. Faults of the file are left to [`Identity`].
 pub async fn read_former_peers(disk: &mut impl Disk) -> String {
@@ -79,14 +79,14 @@ enum State {
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
     nonce: u64,
-    said: Said,
+    group_claim: GroupClaim,
     heard_at: Option<Instant>,
-    is_sick: bool,
+    is_unhealthy: bool,
 }
 
 /// The last that a member has said of its group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Said {
+enum GroupClaim {
     #[default]
     Nothing,
     /// The member runs a release without group ids.
@@ -178,12 +178,12 @@ impl Identity {
     /// The id to present to a member, unless its release has none.
     pub(crate) fn group_for(&self, member: usize) -> Option<GroupId> {
         self.group()
-            .filter(|_| self.peers[member].said != Said::NoHello)
+            .filter(|_| self.peers[member].group_claim != GroupClaim::NoHello)
     }
 
     /// Whether a member has the id, and so has to present it.
     pub(crate) fn is_known_to(&self, member: usize) -> bool {
-        self.peers[member].said == Said::OurId
+        self.peers[member].group_claim == GroupClaim::OurId
     }
 
     /// Fills in the announcement for a message to a member. Returns the checksum of the table to
@@ -208,7 +208,10 @@ impl Identity {
         announcement: &Announcement,
         now: Instant,
     ) -> bool {
-        let (ours, theirs) = (self.group(), announcement.hello.and_then(|of| of.group));
+        let (ours, theirs) = (
+            self.group(),
+            announcement.hello.and_then(|hello| hello.group),
+        );
         if self.state == State::Reading {
             return false;
         }
@@ -232,7 +235,7 @@ impl Identity {
             let reason = "it has a different [cluster] peers setting. Give all members the same until the group has an id";
             return self.ignore(from, reason, now);
         }
-        if !self.greet(index, announcement, now) {
+        if !self.take_hello(index, announcement, now) {
             return false;
         }
         let status = announcement.list.as_ref();
@@ -244,8 +247,9 @@ impl Identity {
         if let Some(entry) = &announcement.missing_peer {
             self.learn_address(entry);
         }
-        let was_sick = std::mem::replace(&mut self.peers[index].is_sick, announcement.is_sick);
-        if announcement.is_sick && !was_sick && self.file.is_idle() {
+        let was_unhealthy =
+            std::mem::replace(&mut self.peers[index].is_unhealthy, announcement.is_sick);
+        if announcement.is_sick && !was_unhealthy && self.file.is_idle() {
             (self.saved, self.probed_at) = (None, Some(now));
         }
         self.save();
@@ -255,8 +259,8 @@ impl Identity {
 
     /// Whether the disk has failed a test write. One is made when another member falls sick: the cause may be shared, and this
     /// member's log gets nothing from a sick writer.
-    pub fn is_sick(&self, now: Instant) -> bool {
-        !self.file.is_idle() && self.probed_at.is_some_and(|at| at + PROBE_PATIENCE <= now)
+    pub fn is_unhealthy(&self, now: Instant) -> bool {
+        !self.file.is_idle() && self.probed_at.is_some_and(|at| at + PROBE_TIMEOUT <= now)
     }
 
     fn learn_address(&mut self, entry: &str) {
@@ -284,10 +288,10 @@ impl Identity {
     }
 
     /// Takes a hello. Returns whether its sender is of this group.
-    fn greet(&mut self, from: usize, announcement: &Announcement, now: Instant) -> bool {
+    fn take_hello(&mut self, from: usize, announcement: &Announcement, now: Instant) -> bool {
         let (ours, peer) = (self.group(), &mut self.peers[from]);
         let Some(hello) = announcement.hello else {
-            peer.said = Said::NoHello;
+            peer.group_claim = GroupClaim::NoHello;
             return true;
         };
         let theirs = hello.group;
@@ -299,11 +303,11 @@ impl Identity {
         if !is_verified {
             return ours == theirs;
         }
-        peer.said = theirs.map_or(Said::NoId, |_| Said::OurId);
+        peer.group_claim = theirs.map_or(GroupClaim::NoId, |_| GroupClaim::OurId);
         match (ours, theirs) {
             (None, Some(group)) => {
                 tracing::info!("Joined the group {group}");
-                let list = announcement.list.as_ref().map(|of| of.list.clone());
+                let list = announcement.list.as_ref().map(|status| status.list.clone());
                 self.begin(State::Known(group), list, now);
             }
             (None, None) => self.draw_if_due(now),
@@ -347,7 +351,8 @@ impl Identity {
         };
         let table = self.extended.as_ref().unwrap_or(&self.membership);
         let (list, table) = (self.members.list(), table.members().iter());
-        let listed = table.filter(|of| list.members.contains(&of.id) || list.next.contains(&of.id));
+        let listed = table
+            .filter(|member| list.members.contains(&member.id) || list.next.contains(&member.id));
         let peers: Vec<_> = listed.map(ToString::to_string).collect();
         let mut file = GroupFile::new(group, list.clone(), peers.join(","));
         (file.node, file.redis) = (Some(self.owner), self.redis.clone());
@@ -408,7 +413,9 @@ impl Identity {
     fn draw_if_due(&mut self, now: Instant) {
         if self.state == State::Unknown
             && self.membership.own_index() == 0
-            && self.peers[1..].iter().all(|peer| peer.said == Said::NoId)
+            && self.peers[1..]
+                .iter()
+                .all(|peer| peer.group_claim == GroupClaim::NoId)
         {
             let bits = u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64());
             let group = GroupId::from_bytes(bits.to_be_bytes());

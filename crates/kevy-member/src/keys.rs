@@ -213,7 +213,10 @@ impl Keys<'_> {
     /// As [`Keys::apply`], for several entries.
     pub(crate) fn apply_all(&mut self, entries: &[Requests<'_>]) -> Result<(), String> {
         let (mut result, mut replayer) = (Ok(()), Replayer::default());
-        let (mut keys, mut count) = (entries.iter().flat_map(|of| of.first_arguments()), 0_usize);
+        let (mut keys, mut count) = (
+            entries.iter().flat_map(|entry| entry.first_arguments()),
+            0_usize,
+        );
         for requests in entries {
             requests.for_each(|effect| {
                 if count.is_multiple_of(Keyspace::PREFETCHED_KEYS) {
@@ -264,9 +267,9 @@ impl Keys<'_> {
         let (Some(scoped), Ok(parsed)) = (Scoped::parse(effect), Effect::parse(effect)) else {
             return false;
         };
-        let stems = self.table.iter().map(|(of, _)| stem(self.table, of));
+        let stems = self.table.iter().map(|(scope, _)| stem(self.table, scope));
         let mut stems = stems.chain(scoped.rules().map(|(prefix, _)| prefix));
-        if stems.any(|of| scoped.selects(of) != (self.table.lookup(of) == Some(self.scope))) {
+        if stems.any(|stem| scoped.selects(stem) != (self.table.lookup(stem) == Some(self.scope))) {
             return false;
         }
         self.stores.set_flushing(true);

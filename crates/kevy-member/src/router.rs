@@ -8,7 +8,7 @@ use kevy_engine::keyspace::ForeignKeys;
 use kevy_proto::election::NodeId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, Posture, ScopeIndex, ScopeTable, Touched, View};
+use kevy_scope::{Answer, ScopeIndex, ScopeRole, ScopeTable, Touched, View};
 
 /// The members and scopes of a cluster.
 #[derive(Debug)]
@@ -139,7 +139,7 @@ impl Router {
             },
             Ok(Answer::Quiesced(to)) => {
                 let text = format!("QUIESCED migrating to {}", self.address(&to));
-                let first = scopes.find(|scope| view.posture(*scope) == Posture::FirstWrite);
+                let first = scopes.find(|scope| view.scope_role(*scope) == ScopeRole::FirstWrite);
                 match first.filter(|_| to == own) {
                     Some(scope) => Refusal::FirstWrite(scope, ErrorReply::Other(text.into())),
                     None => other(text),
@@ -169,11 +169,11 @@ impl Router {
 
     /// `FLUSHALL` concerns the scopes that this member holds, and needs all of them open.
     fn answer_flush(&self, view: &View, touched: &mut Touched, now: Instant) -> Answer {
-        let is_held = |scope: &ScopeIndex| match view.posture(*scope) {
-            Posture::Open | Posture::FirstWrite => true,
-            Posture::Fenced => !view.is_vacant(*scope),
-            Posture::Moving(_) => view.is_leased(*scope),
-            Posture::Elsewhere(_) => false,
+        let is_held = |scope: &ScopeIndex| match view.scope_role(*scope) {
+            ScopeRole::Open | ScopeRole::FirstWrite => true,
+            ScopeRole::Fenced => !view.is_vacant(*scope),
+            ScopeRole::Moving(_) => view.is_leased(*scope),
+            ScopeRole::Elsewhere(_) => false,
         };
         let scopes = self.table.iter().map(|(scope, _)| scope);
         touched.scopes = scopes.filter(is_held).collect();

@@ -60,7 +60,7 @@ pub struct Finder {
     name: Option<NodeId>,
     members: Vec<Address>,
     /// `members` are of an earlier run or of the settings, and no member has been heard yet.
-    is_hearsay: bool,
+    is_unconfirmed: bool,
     /// `members` or `group` have changed since [`Finder::take_changed_members`].
     has_changed: bool,
     /// While the primary is looked for: when the members are asked next.
@@ -99,7 +99,7 @@ impl Finder {
             group: None,
             name: None,
             members: Vec::new(),
-            is_hearsay: false,
+            is_unconfirmed: false,
             has_changed: false,
             ask_at: None,
             probes: BTreeMap::new(),
@@ -140,7 +140,7 @@ impl Finder {
     pub fn suggest(&mut self, mut members: Vec<Address>, now: Instant) {
         if self.members.is_empty() && !members.is_empty() {
             members.truncate(MAX_ADDRESSES);
-            (self.members, self.is_hearsay) = (members, true);
+            (self.members, self.is_unconfirmed) = (members, true);
             self.ask_at = Some(now + UPSTREAM_GRACE);
         }
     }
@@ -174,17 +174,20 @@ impl Finder {
         {
             (self.group, self.has_changed) = (Some(found), true);
         }
-        if let Some(mut members) = sink.take_members().filter(|of| self.is_of_group(of)) {
+        if let Some(mut members) = sink
+            .take_members()
+            .filter(|members| self.is_of_group(members))
+        {
             self.learn(&self.upstream.clone(), &mut members);
             if members.leads {
                 self.epoch = members.epoch;
-                self.name = members.speaker.and_then(|of| of.member());
+                self.name = members.speaker.and_then(|speaker| speaker.member());
             }
         }
-        if self.is_hearsay && sink.has_primary(now) {
+        if self.is_unconfirmed && sink.has_primary(now) {
             // A primary that names no members is in no cluster.
             self.members.clear();
-            (self.is_hearsay, self.has_changed) = (false, true);
+            (self.is_unconfirmed, self.has_changed) = (false, true);
         }
         let overdue = self.probes.extract_if(.., |_, probe| probe.until <= now);
         self.effects
@@ -272,7 +275,7 @@ impl Finder {
                 address.host.clone_from(&from.host);
             }
         }
-        self.is_hearsay = false;
+        self.is_unconfirmed = false;
         if members.leads {
             let count = self.members.len();
             self.members
@@ -305,9 +308,18 @@ impl Finder {
             address,
             epoch,
             leads,
-            name: members.speaker.and_then(|of| of.member()).filter(|_| leads),
+            name: members
+                .speaker
+                .and_then(|speaker| speaker.member())
+                .filter(|_| leads),
         };
-        let rank = |of: &Candidate| (of.epoch, of.leads, of.address == self.upstream);
+        let rank = |candidate: &Candidate| {
+            (
+                candidate.epoch,
+                candidate.leads,
+                candidate.address == self.upstream,
+            )
+        };
         self.best = Some(match self.best.take() {
             Some((best, due)) if rank(&best) >= rank(&new) => (best, due),
             Some((_, due)) => (new, due.min(at)),

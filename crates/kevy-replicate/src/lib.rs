@@ -34,6 +34,7 @@ pub use backlog::{Backlog, ENTRY_OVERHEAD_BYTES, Missing, StoredEntry};
 #[doc(hidden)]
 pub use backoff::Backoff;
 pub use client::{ConnectOptions, ReplicaClient, ReplicaError, ReplicaEvent};
+pub use compat::names::Aim;
 #[expect(deprecated, reason = "released items keep their paths")]
 pub use compat::{Contained, Release, ReleasedPart, Together};
 pub use finder::{Finder, FinderEffect};
@@ -43,8 +44,8 @@ pub use freshness::Freshness;
 pub use refusals::RateLimit;
 pub use share::{OwnRequests, Share};
 pub use sink::{
-    ACK_INTERVAL, Aim, Incoming, MAX_HELD_PARTS, PartNotice, Position, Sink, SinkConfig,
-    SinkEffect, SinkReport, SinkStatus, TransactionKey,
+    ACK_INTERVAL, Incoming, MAX_HELD_PARTS, PartNotice, Position, Sink, SinkConfig, SinkEffect,
+    SinkReport, SinkStatus, TransactionKey, UpstreamFilter,
 };
 #[doc(hidden)]
 pub use source::Logged;

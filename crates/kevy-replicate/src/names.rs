@@ -34,7 +34,9 @@ pub struct Names {
 impl Names {
     fn last_good(&self, host: &str, port: u16) -> Option<Vec<SocketAddr>> {
         let mut addresses = self.known.get(host)?.clone();
-        addresses.iter_mut().for_each(|of| of.set_port(port));
+        addresses
+            .iter_mut()
+            .for_each(|address| address.set_port(port));
         Some(addresses)
     }
 

@@ -22,7 +22,7 @@ pub enum Answer {
 
 /// This member's role for a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Posture {
+pub enum ScopeRole {
     /// This member accepts writes.
     Open,
     /// This member has taken over, and accepts writes once that is stored: call `Ownership::handle_first_write`.
@@ -40,15 +40,15 @@ pub enum Posture {
 pub struct View {
     pub(crate) own: NodeId,
     /// One for each scope of the table.
-    pub(crate) stances: Vec<Stance>,
+    pub(crate) scope_views: Vec<ScopeView>,
 }
 
 /// One scope of a [`View`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stance {
-    pub posture: Posture,
-    /// Who holds the scope, or was given it. After a move, `posture` may still name the table's writer.
+pub struct ScopeView {
+    pub scope_role: ScopeRole,
+    /// Who holds the scope, or was given it. After a move, `scope_role` may still name the table's writer.
     pub holder: NodeId,
     /// Until when a write that was accepted may be acknowledged.
     pub until: Option<Instant>,
@@ -67,30 +67,30 @@ pub struct Split {
 
 impl View {
     #[doc(hidden)]
-    pub fn new(own: NodeId, stances: Vec<Stance>) -> Self {
-        Self { own, stances }
+    pub fn new(own: NodeId, scope_views: Vec<ScopeView>) -> Self {
+        Self { own, scope_views }
     }
 
     /// The response to a write to a scope at `now`.
     pub fn answer(&self, scope: ScopeIndex, now: Instant) -> Answer {
         let leased = self.may_acknowledge(scope, now);
-        match self.posture(scope) {
-            Posture::Open if leased => Answer::Here,
-            Posture::FirstWrite if leased => Answer::Quiesced(self.own),
-            Posture::Open | Posture::FirstWrite | Posture::Fenced => Answer::Fenced,
-            Posture::Elsewhere(node) => Answer::Misdirected(node),
-            Posture::Moving(node) => Answer::Quiesced(node),
+        match self.scope_role(scope) {
+            ScopeRole::Open if leased => Answer::Here,
+            ScopeRole::FirstWrite if leased => Answer::Quiesced(self.own),
+            ScopeRole::Open | ScopeRole::FirstWrite | ScopeRole::Fenced => Answer::Fenced,
+            ScopeRole::Elsewhere(node) => Answer::Misdirected(node),
+            ScopeRole::Moving(node) => Answer::Quiesced(node),
         }
     }
 
     /// The response to a read of a scope. Any member with a complete copy serves it, even without a lease.
     pub fn answer_read(&self, scope: ScopeIndex) -> Answer {
-        let stance = self.stances[scope.index()];
-        match stance.posture {
-            _ if stance.has_keys => Answer::Here,
-            Posture::Elsewhere(node) => Answer::Misdirected(node),
-            Posture::Moving(node) => Answer::Quiesced(node),
-            Posture::Open | Posture::FirstWrite | Posture::Fenced => Answer::Fenced,
+        let scope_view = self.scope_views[scope.index()];
+        match scope_view.scope_role {
+            _ if scope_view.has_keys => Answer::Here,
+            ScopeRole::Elsewhere(node) => Answer::Misdirected(node),
+            ScopeRole::Moving(node) => Answer::Quiesced(node),
+            ScopeRole::Open | ScopeRole::FirstWrite | ScopeRole::Fenced => Answer::Fenced,
         }
     }
 
@@ -98,16 +98,16 @@ impl View {
     /// member, but this never does.
     pub fn foreign_writer(&self, touched: &Touched) -> Option<NodeId> {
         let mut writers = touched.scopes.iter().map(|scope| {
-            let stance = self.stances[scope.index()];
-            matches!(stance.posture, Posture::Elsewhere(_)).then_some(stance.holder)
+            let scope_view = self.scope_views[scope.index()];
+            matches!(scope_view.scope_role, ScopeRole::Elsewhere(_)).then_some(scope_view.holder)
         });
         let first = writers.next()??;
         writers.all(|writer| writer == Some(first)).then_some(first)
     }
 
-    /// Whether a scope is [`Posture::Fenced`] for want of a member with its keys, and not of a majority.
+    /// Whether a scope is [`ScopeRole::Fenced`] for want of a member with its keys, and not of a majority.
     pub fn is_vacant(&self, scope: ScopeIndex) -> bool {
-        self.stances[scope.index()].is_vacant
+        self.scope_views[scope.index()].is_vacant
     }
 
     /// The response to a read of several scopes.
@@ -118,7 +118,7 @@ impl View {
         combine(touched, |scope| self.answer_read(scope)).map_err(|mut split| {
             // A follower answers a read, but the error names writers.
             for (scope, owner) in &mut split.owners {
-                if let Posture::Elsewhere(node) = self.posture(*scope) {
+                if let ScopeRole::Elsewhere(node) = self.scope_role(*scope) {
                     *owner = Some(node);
                 }
             }
@@ -136,31 +136,31 @@ impl View {
 
     /// Whether the reply to a write that was carried out may leave at `now`. To be asked right before it leaves.
     pub fn may_acknowledge(&self, scope: ScopeIndex, now: Instant) -> bool {
-        let until = self.stances[scope.index()].until;
+        let until = self.scope_views[scope.index()].until;
         until.is_some_and(|until| now < until)
     }
 
     /// When this member's lease on a scope ends, if it has one.
     pub fn lease_end(&self, scope: ScopeIndex) -> Option<Instant> {
-        self.stances[scope.index()].until
+        self.scope_views[scope.index()].until
     }
 
     /// Replaces the end of each lease by what `extend` makes of it.
     #[inline]
     pub fn extend_leases(&mut self, mut extend: impl FnMut(Instant) -> Instant) {
-        for stance in &mut self.stances {
-            stance.until = stance.until.map(&mut extend);
+        for scope_view in &mut self.scope_views {
+            scope_view.until = scope_view.until.map(&mut extend);
         }
     }
 
     /// Whether this member has, or had, a lease on a scope that it has not given up.
     pub fn is_leased(&self, scope: ScopeIndex) -> bool {
-        self.stances[scope.index()].until.is_some()
+        self.scope_views[scope.index()].until.is_some()
     }
 
     /// This member's role for a scope, assuming that its lease has not ended.
-    pub fn posture(&self, scope: ScopeIndex) -> Posture {
-        self.stances[scope.index()].posture
+    pub fn scope_role(&self, scope: ScopeIndex) -> ScopeRole {
+        self.scope_views[scope.index()].scope_role
     }
 }
 
@@ -246,8 +246,8 @@ mod tests {
     }
 
     fn view() -> View {
-        let stance = |posture, until: Option<u64>| Stance {
-            posture,
+        let scope_view = |scope_role, until: Option<u64>| ScopeView {
+            scope_role,
             holder: id("a"),
             until: until.map(at),
             has_keys: until.is_some(),
@@ -255,13 +255,13 @@ mod tests {
         };
         View {
             own: id("a"),
-            stances: vec![
-                stance(Posture::Open, Some(10)),
-                stance(Posture::FirstWrite, Some(10)),
-                stance(Posture::Elsewhere(id("b")), None),
-                stance(Posture::Moving(id("b")), Some(10)),
-                stance(Posture::Fenced, None),
-                stance(Posture::Elsewhere(id("c")), None),
+            scope_views: vec![
+                scope_view(ScopeRole::Open, Some(10)),
+                scope_view(ScopeRole::FirstWrite, Some(10)),
+                scope_view(ScopeRole::Elsewhere(id("b")), None),
+                scope_view(ScopeRole::Moving(id("b")), Some(10)),
+                scope_view(ScopeRole::Fenced, None),
+                scope_view(ScopeRole::Elsewhere(id("c")), None),
             ],
         }
     }
@@ -293,9 +293,9 @@ mod tests {
         let answers: Vec<_> = (0..5).map(|at| view.answer_read(ScopeIndex(at))).collect();
         let (here, elsewhere) = (Answer::Here, Answer::Misdirected(id("b")));
         assert_eq!(answers, [here, here, elsewhere, here, Answer::Fenced]);
-        view.stances[2].has_keys = true;
+        view.scope_views[2].has_keys = true;
         assert_eq!(view.answer_read(ScopeIndex(2)), here);
-        view.stances[3].has_keys = false;
+        view.scope_views[3].has_keys = false;
         assert_eq!(view.answer_read(ScopeIndex(3)), Answer::Quiesced(id("b")));
     }
 

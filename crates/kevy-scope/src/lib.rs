@@ -24,8 +24,9 @@ mod restart;
 mod table;
 
 #[doc(hidden)]
-pub use answer::Stance;
-pub use answer::{Answer, Posture, Split, View};
+pub use answer::ScopeView;
+pub use answer::{Answer, ScopeRole, Split, View};
+pub use compat::names::Posture;
 pub use compat::{Fetch, Ingest, MAX_QUEUED_EFFECTS, MoveStatus, Ownership};
 pub use config::{Config, Duties, Handback, Mutation, Timing};
 pub use effect::{Effect, MoveReport, Report, Ticket};

@@ -125,7 +125,9 @@ impl ScopeTable {
 
     /// A table that only divides the keys: these prefixes and [`UNSCOPED`], without writers.
     pub fn of_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a Prefix>) -> Self {
-        let named = prefixes.into_iter().filter(|of| of.as_str() != UNSCOPED);
+        let named = prefixes
+            .into_iter()
+            .filter(|prefix| prefix.as_str() != UNSCOPED);
         let mut scopes: Vec<_> = named.cloned().map(Scope::without_writer).collect();
         scopes.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         scopes.dedup();

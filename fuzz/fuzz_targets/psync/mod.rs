@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use kevy_proto::rng::Rng;
 use kevy_proto::time::Instant;
 use kevy_replicate::LinkId;
-use kevy_replicate::psync::{Applicant, Feed, Lags, Login, Psync, Segment, Work};
+use kevy_replicate::psync::{Feed, Lags, Login, Psync, ReplicaHello, Segment, Work};
 
 const OFFERS_TAKEN: &[u8] = b"+OK\r\n+OK\r\n+OK\r\n";
 const FULL: &[u8] = b"+FULLRESYNC 0123456789012345678901234567890123456789 7\r\n";
@@ -38,9 +38,9 @@ fn serve(bytes: &[u8], piece: usize) {
     let now = Instant::default();
     let mut feed = Feed::new(1, &mut Rng::from_seed(0), now);
     let next = bytes.first_chunk().copied().map_or(-1, i64::from_le_bytes);
-    let applicant = Applicant::new(1, (String::new(), 0), bytes, next);
-    if feed.continue_for(&applicant, now).is_none() {
-        feed.begin_dump(&applicant, false, now);
+    let replica_hello = ReplicaHello::new(1, (String::new(), 0), bytes, next);
+    if feed.continue_for(&replica_hello, now).is_none() {
+        feed.begin_dump(&replica_hello, false, now);
         feed.end_dump(1, now);
     }
     let mut input = BytesMut::new();

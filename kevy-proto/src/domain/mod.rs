@@ -18,6 +18,6 @@ pub use history::{History, Position};
 pub use regions::{Regions, Shape, Stem, enclosing};
 pub use state::{Ballot, MAX_STATE_BYTES, STATE_FORMAT, SavedKeys, State};
 pub use status::{
-    Copy, Heartbeat, InSync, Placement, Resignation, RoleName, Status, Successor, Wishes,
+    Copy, Heartbeat, InSync, Placement, Preferences, Resignation, RoleName, Status, Successor,
 };
 pub use wire::Wire;

@@ -19,7 +19,7 @@ pub struct Heartbeat {
     /// The last round that the sender has received from the receiver.
     pub echo: Option<u64>,
     /// The sender's disk is full, failing or hung.
-    pub is_sick: bool,
+    pub is_unhealthy: bool,
     /// Without scopes: where it streams its whole log. A member with scopes streams each over its election port.
     pub stream_port: Option<u16>,
     /// One for each of its domains.
@@ -32,7 +32,7 @@ wire_struct!(Heartbeat {
     table,
     round,
     echo,
-    is_sick,
+    is_unhealthy,
     stream_port,
     domains
 });
@@ -53,7 +53,7 @@ pub struct Status {
     /// What the member has of the keys.
     pub copies: Regions<Copy>,
     /// What its settings and its operator want.
-    pub wishes: Wishes,
+    pub preferences: Preferences,
 }
 
 wire_struct!(Status {
@@ -63,7 +63,7 @@ wire_struct!(Status {
     is_free,
     resignation,
     copies,
-    wishes
+    preferences
 });
 
 /// A role, without its state.
@@ -127,7 +127,7 @@ wire_struct!(Copy {
 
 /// What a member wants of a domain. The election reads only the priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Wishes {
+pub struct Preferences {
     /// The member with the smallest priority stands for election first. A member without one stands
     /// only as a successor.
     pub priority: Option<u8>,
@@ -143,7 +143,7 @@ pub struct Wishes {
     pub is_opening: bool,
 }
 
-wire_struct!(Wishes {
+wire_struct!(Preferences {
     priority,
     follows,
     configured,

@@ -23,7 +23,7 @@ const HELLO: u8 = 37;
 const BRANCH: u8 = 38;
 const LIST: u8 = 39;
 const MISSING_PEER: u8 = 40;
-const SICK: u8 = 41;
+const UNHEALTHY: u8 = 41;
 const KEEP_ALIVE: u8 = 42;
 const REDIS: u8 = 43;
 const REGION: u8 = 48;
@@ -88,7 +88,7 @@ impl Announcement {
             field(out, REDIS, address.as_bytes());
         }
         if self.is_sick {
-            field(out, SICK, &[]);
+            field(out, UNHEALTHY, &[]);
         }
         if let Some(token) = self.keep_alive {
             field(out, KEEP_ALIVE, &token.to_le_bytes());
@@ -144,7 +144,7 @@ impl Announcement {
                 REGION => found.regions.push(RegionStatus::decode(bytes)?),
                 KEEP_ALIVE => found.keep_alive = Some(u64::from_le_bytes(bytes.try_into().ok()?)),
                 REDIS => found.redis = host(bytes),
-                SICK => found.is_sick = true,
+                UNHEALTHY => found.is_sick = true,
                 HELLO => found.hello = Some(hello(bytes)?),
                 LIST => found.list = Some(list(bytes)?),
                 MISSING_PEER => found.missing_peer = Some(core::str::from_utf8(bytes).ok()?.into()),

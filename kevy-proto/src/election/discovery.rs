@@ -62,8 +62,10 @@ impl Discovery {
     }
 
     /// Whether the member at this place has last said that its disk is sick.
-    pub fn is_sick(&self, member: usize) -> bool {
-        self.heard[member].as_ref().is_some_and(|of| of.is_sick)
+    pub fn is_unhealthy(&self, member: usize) -> bool {
+        self.heard[member]
+            .as_ref()
+            .is_some_and(|announcement| announcement.is_sick)
     }
 
     /// How often the announcements of other members have changed.

@@ -76,7 +76,11 @@ impl Capabilities {
             (self.derive, "derive"),
             (self.blocks, "blocks"),
         ];
-        let names: Vec<_> = all.iter().filter(|(is, _)| *is).map(|of| of.1).collect();
+        let names: Vec<_> = all
+            .iter()
+            .filter(|(is, _)| *is)
+            .map(|capability| capability.1)
+            .collect();
         (!names.is_empty()).then(|| names.join(","))
     }
 }

@@ -170,7 +170,8 @@ impl Decoder {
             let header = buffer
                 .get(position..)
                 .and_then(|line| usual_header(line, b'$'));
-            let Some(header) = header.filter(|of| of.number <= self.limits.bulk_bytes) else {
+            let Some(header) = header.filter(|header| header.number <= self.limits.bulk_bytes)
+            else {
                 position = usize::MAX;
                 break;
             };

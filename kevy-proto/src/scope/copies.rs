@@ -79,7 +79,9 @@ impl CopyState {
         let set = self.flags().into_iter().zip(FLAGS).filter(|(is, _)| **is);
         let flags: String = set.map(|(_, letter)| letter).collect();
         let flags = if flags.is_empty() { "-" } else { &flags };
-        let complete = self.complete.map_or("-".into(), |of| of.to_string());
+        let complete = self
+            .complete
+            .map_or("-".into(), |generation| generation.to_string());
         format!("copy {prefix} {} {complete} {flags}\n", self.newest)
     }
 

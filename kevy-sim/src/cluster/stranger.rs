@@ -7,8 +7,8 @@ use crate::turmoil_host::{ELECTION_PORT, replication_port};
 use crate::world::{sleep, spawn, timeout};
 use bytes::BytesMut;
 use kevy_proto::domain::{
-    Ballot, Copy, Frame, Heartbeat, PREAMBLE, Position, Regions, Resignation, RoleName, Status,
-    Wishes,
+    Ballot, Copy, Frame, Heartbeat, PREAMBLE, Position, Preferences, Regions, Resignation,
+    RoleName, Status,
 };
 use kevy_proto::election::{Announcement, Vote};
 use kevy_proto::group::{GroupId, Hello};
@@ -56,7 +56,7 @@ async fn intrude(play: Rc<Play>) {
                     ..Copy::default()
                 },
             ),
-            wishes: Wishes::default(),
+            preferences: Preferences::default(),
         };
         let heartbeat = Heartbeat {
             from: members[from].id,
@@ -64,7 +64,7 @@ async fn intrude(play: Rc<Play>) {
             table: membership.checksum(),
             round,
             echo: None,
-            is_sick: false,
+            is_unhealthy: false,
             stream_port: Some(replication_port(ShardId(0))),
             domains: vec![status],
         };

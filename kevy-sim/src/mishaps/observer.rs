@@ -61,8 +61,9 @@ impl Observer {
             let position = copy
                 .position
                 .filter(|_| status.ballot.is_trusted || heartbeat.stream_port.is_none());
-            let is_offered =
-                !(heartbeat.is_sick || copy.is_installing || status.role == RoleName::Recovering);
+            let is_offered = !(heartbeat.is_unhealthy
+                || copy.is_installing
+                || status.role == RoleName::Recovering);
             for receiver in [from, to] {
                 let claim = self.claims.entry((domain, receiver, from)).or_default();
                 let since = claim

@@ -2,7 +2,7 @@
 
 use super::connection::{Arrival, Inbox};
 use crate::world::{spawn, timeout};
-use kevy_node::host::{CONNECT_TIMEOUT, Door, Event, MAX_CONNECTS, Peer};
+use kevy_node::host::{CONNECT_TIMEOUT, ConnectionKind, Event, MAX_CONNECTS, Peer};
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ async fn make(number: u64, address: &str) -> io::Result<Arrival> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     let local = stream.local_addr()?;
     let peer = Peer {
-        door: Door::Upstream(number),
+        door: ConnectionKind::Upstream(number),
         address: stream.peer_addr()?.to_string(),
         local_address: local.to_string(),
         local_ip: Some(local.ip()),

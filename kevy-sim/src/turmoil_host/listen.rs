@@ -4,7 +4,7 @@
 use super::Process;
 use super::connection::Arrival;
 use crate::world::spawn;
-use kevy_node::host::{Door, Peer};
+use kevy_node::host::{ConnectionKind, Peer};
 use kevy_proto::ids::ShardId;
 use kevy_proto::rng::Rng;
 use std::io;
@@ -33,15 +33,21 @@ pub const ELECTION_PORT: u16 = MAIN_PORT + 200;
 
 /// Opens all doors of a node.
 pub(crate) async fn open(process: &Rc<Process>) -> io::Result<()> {
-    accept_at(process, MAIN_PORT, Door::Main, None).await?;
+    accept_at(process, MAIN_PORT, ConnectionKind::Main, None).await?;
     if process.options.cluster.is_some() {
         let first = Some(ShardId(0));
-        accept_at(process, ELECTION_PORT, Door::Election, first).await?;
+        accept_at(process, ELECTION_PORT, ConnectionKind::Election, first).await?;
     }
     for shard in (0..process.options.shards).map(ShardId) {
-        accept_at(process, shard_port(shard), Door::Shard(shard), Some(shard)).await?;
+        accept_at(
+            process,
+            shard_port(shard),
+            ConnectionKind::Shard(shard),
+            Some(shard),
+        )
+        .await?;
         let port = replication_port(shard);
-        accept_at(process, port, Door::Replication, Some(ShardId(0))).await?;
+        accept_at(process, port, ConnectionKind::Replication, Some(ShardId(0))).await?;
     }
     Ok(())
 }
@@ -50,7 +56,7 @@ pub(crate) async fn open(process: &Rc<Process>) -> io::Result<()> {
 async fn accept_at(
     process: &Rc<Process>,
     port: u16,
-    door: Door,
+    door: ConnectionKind,
     shard: Option<ShardId>,
 ) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
@@ -63,7 +69,7 @@ async fn accept_at(
 async fn accept(
     process: Rc<Process>,
     listener: TcpListener,
-    door: Door,
+    door: ConnectionKind,
     shard: Option<ShardId>,
     mut rng: Rng,
 ) {
@@ -78,7 +84,7 @@ async fn accept(
     }
 }
 
-fn peer(process: &Process, stream: &TcpStream, address: SocketAddr, door: Door) -> Peer {
+fn peer(process: &Process, stream: &TcpStream, address: SocketAddr, door: ConnectionKind) -> Peer {
     let local = stream.local_addr().ok();
     Peer {
         door,

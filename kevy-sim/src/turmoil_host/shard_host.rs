@@ -14,8 +14,8 @@ use crate::trace;
 use crate::world::{simulated_time, sleep, spawn, timeout, yield_now};
 use kevy_node::election::is_of_election;
 use kevy_node::host::{
-    Clock, Door, Event, KeepAlive, Load, Mesh, Patience, Peer, Received, Sent, Slot, Spread,
-    Transport,
+    Clock, ConnectionKind, Event, KeepAlive, Load, Mesh, Peer, Received, Sent, Slot, Spread,
+    Transport, WaitLimit,
 };
 use kevy_node::message::Message;
 use kevy_node::shard::Injection;
@@ -122,7 +122,7 @@ impl ShardHost {
                 let (stream, inbox) = (arrival.stream, Rc::clone(&inbox));
                 let connection =
                     Connection::start(slot, stream, inbox, &self.process, &mut self.rng);
-                if let Door::Upstream(number) = arrival.peer.door {
+                if let ConnectionKind::Upstream(number) = arrival.peer.door {
                     self.process.upstream.add(self.shard, number, &connection);
                 }
                 Entry {
@@ -162,7 +162,7 @@ impl ShardHost {
     }
 
     /// Gives a connection to a shard, where it may have another `door`. Returns its slot there.
-    fn carry(&self, slot: Slot, to: ShardId, door: Option<Door>) -> Option<Slot> {
+    fn carry(&self, slot: Slot, to: ShardId, door: Option<ConnectionKind>) -> Option<Slot> {
         let inbox = &self.process.inboxes[to.index()];
         if inbox.table.borrow().is_closed() {
             return None;
@@ -193,7 +193,7 @@ impl ShardHost {
     }
 
     /// Sleeps until the bell rings, the next message is ready, or `patience` is over.
-    async fn sleep(&self, patience: Patience) {
+    async fn sleep(&self, patience: WaitLimit) {
         let clock = &self.process.clock;
         let until_deadline = clock.true_time_until(patience.deadline, self.process.now());
         let next = self.process.queues.next_delivery(self.shard);
@@ -206,7 +206,7 @@ impl ShardHost {
         let _ = timeout(longest, bell.rung()).await;
     }
 
-    fn connection(&self, slot: Slot) -> Option<(Rc<Connection>, Door)> {
+    fn connection(&self, slot: Slot) -> Option<(Rc<Connection>, ConnectionKind)> {
         let mut table = self.table();
         table
             .get(slot)
@@ -232,7 +232,7 @@ impl Clock for ShardHost {
 }
 
 impl Transport for ShardHost {
-    async fn wait(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
+    async fn wait(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
         self.table().begin_turn();
         self.interleave().await;
         let is_over = |host: &Self| patience.none || host.now().monotonic >= patience.deadline;
@@ -303,7 +303,8 @@ impl Transport for ShardHost {
         {
             entry.has_subscribed = true;
         }
-        let is_of_election = matches!(door, Door::Upstream(number) if is_of_election(number));
+        let is_of_election =
+            matches!(door, ConnectionKind::Upstream(number) if is_of_election(number));
         self.rng = rng;
         if moved.was_cut {
             self.process.marks.meet(Mark::PartialWrite);
@@ -315,7 +316,7 @@ impl Transport for ShardHost {
                 bytes: &bytes[..count],
             });
             self.show_reply(slot, &bytes[..count]);
-            if let (Door::Upstream(_), Some(listen)) =
+            if let (ConnectionKind::Upstream(_), Some(listen)) =
                 (door, self.process.upstream.on_heartbeat.get())
             {
                 self.said

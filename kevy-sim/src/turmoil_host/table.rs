@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::ending::Ending;
-use kevy_node::host::{Door, Slot};
+use kevy_node::host::{ConnectionKind, Slot};
 use std::rc::Rc;
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct Table {
 
 pub(super) struct Entry {
     pub(super) connection: Rc<Connection>,
-    pub(super) door: Door,
+    pub(super) door: ConnectionKind,
     /// A subscriber writes nothing, but a piece of a confirmation looks like an acknowledgement.
     pub(super) has_subscribed: bool,
     /// What was sent last.

@@ -103,7 +103,11 @@ fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferErro
         wanted[at].push(prefix.clone());
     }
     let mut parts = Vec::new();
-    for (probe, wanted) in probes.iter().zip(wanted).filter(|(_, of)| !of.is_empty()) {
+    for (probe, wanted) in probes
+        .iter()
+        .zip(wanted)
+        .filter(|(_, wanted)| !wanted.is_empty())
+    {
         let fault = server_fault(&probe.server);
         let part = Part::open(&probe.server, backup, &[]).map_err(fault)?;
         let has = |prefix: &Vec<u8>| part.holdings.get(prefix) > Some(&Holding::Nothing);
@@ -234,7 +238,10 @@ impl Part {
             }
             Step::Item(Item::Key(item)) => {
                 // In byte order, the longest prefix of a key is the last.
-                let scope = self.holdings.keys().rfind(|of| item.key.starts_with(of));
+                let scope = self
+                    .holdings
+                    .keys()
+                    .rfind(|prefix| item.key.starts_with(prefix));
                 is_wanted = scope.is_some_and(|scope| self.wanted.binary_search(scope).is_ok());
             }
             Step::Item(_) => {}

@@ -184,8 +184,13 @@ impl Probe {
     /// The reply, without what may differ between a primary and its replica.
     pub(super) fn read(&self, server: &mut Server) -> io::Result<Reply> {
         let reply = server.read()?;
-        let pick = |of: &Reply, names: &[&str]| {
-            Reply::Array(names.iter().map(|name| field(of, name).clone()).collect())
+        let pick = |reply: &Reply, names: &[&str]| {
+            Reply::Array(
+                names
+                    .iter()
+                    .map(|name| field(reply, name).clone())
+                    .collect(),
+            )
         };
         let each = |change: &dyn Fn(usize, &Reply) -> Reply| {
             Reply::Array(

@@ -153,10 +153,10 @@ impl Server {
             return Ok(BTreeMap::new());
         }
         let reply = self.success(&words, reply)?;
-        let library = |of| {
+        let library = |reply| {
             (
-                text(field(of, "library_name")),
-                text(field(of, "library_code")),
+                text(field(reply, "library_name")),
+                text(field(reply, "library_code")),
             )
         };
         Ok(items(&reply).iter().map(library).collect())

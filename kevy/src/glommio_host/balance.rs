@@ -170,7 +170,7 @@ mod tests {
         let kept: Vec<_> = (0..32).filter_map(|number| all[0].place(number)).collect();
         let mut taken: Vec<_> = all.iter().map(Balancer::take).collect();
         assert_eq!((kept.len(), taken[0].len()), (2, 0));
-        assert!(taken[1..].iter().all(|of| of.len() == 2));
+        assert!(taken[1..].iter().all(|taken| taken.len() == 2));
         taken[5].pop();
         assert!(all[9].place(32).is_none());
         assert_eq!(all[5].take()[0].0, 32);

@@ -27,7 +27,7 @@ const MAX_LOOKUPS: usize = MAX_CONNECTS;
 
 /// The timeout of the first attempt at an address while the host has further addresses to try. It is short, because a
 /// member abandons a link after 2 s.
-const FIRST_PATIENCE: Duration = Duration::from_millis(300);
+const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A connection that is being made.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Attempt {
             slot,
             until,
             due: until,
-            patience: FIRST_PATIENCE,
+            patience: FIRST_TIMEOUT,
             trying: None,
             untried: VecDeque::new(),
             reason: format!("{address}: the DNS lookup timed out"),
@@ -67,7 +67,7 @@ impl Attempt {
     fn stand_by(&mut self, addresses: Vec<SocketAddr>) {
         self.untried = addresses
             .into_iter()
-            .map(|at| (at, FIRST_PATIENCE))
+            .map(|at| (at, FIRST_TIMEOUT))
             .collect();
         self.due = Instant::now() + names::LOOKUP_PATIENCE;
     }
@@ -152,7 +152,7 @@ impl Connecting {
     pub(crate) fn begin(&mut self, number: u64, address: &str, slot: Slot, registry: &Registry) {
         let mut attempt = Attempt::new(number, address, slot);
         if let Ok(address) = address.parse() {
-            attempt.untried.push_back((address, FIRST_PATIENCE));
+            attempt.untried.push_back((address, FIRST_TIMEOUT));
             return self.try_next(attempt, registry);
         }
         if let Some(known) = split(address).and_then(|(host, port)| names::last_good(host, port))
@@ -241,7 +241,7 @@ impl Connecting {
             Ok(addresses) => {
                 attempt.trying = None;
                 let addresses = addresses.into_iter();
-                attempt.untried = addresses.map(|at| (at, FIRST_PATIENCE)).collect();
+                attempt.untried = addresses.map(|at| (at, FIRST_TIMEOUT)).collect();
                 "the name has no address".clone_into(&mut attempt.reason);
                 self.try_next(attempt, registry);
             }

@@ -3,7 +3,7 @@
 //! The kernel hands out the lowest free number. So refusing connections whose number is near `RLIMIT_NOFILE` reserves the rest,
 //! without a count that inherited descriptors or a changed limit could make wrong.
 
-use kevy_node::host::Door;
+use kevy_node::host::ConnectionKind;
 use rustix::process::{Resource, getrlimit};
 
 /// Descriptors reserved for each shard's files and outgoing connections.
@@ -27,7 +27,7 @@ impl Reserve {
     }
 
     /// The lowest descriptor that a connection through `door` may not keep.
-    pub(crate) fn ceiling(self, door: Door) -> u64 {
+    pub(crate) fn ceiling(self, door: ConnectionKind) -> u64 {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         limit.saturating_sub(self.files + self.peers * u64::from(door.is_for_clients()))
     }

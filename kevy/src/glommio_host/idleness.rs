@@ -91,7 +91,7 @@ impl Idleness {
         let is_idle = |id: ShardId| {
             self.pollers
                 .get(id.index())
-                .is_some_and(|of| of.1.load(SeqCst))
+                .is_some_and(|poller| poller.1.load(SeqCst))
         };
         let idle: Vec<_> = shards.extract_if(.., |id| is_idle(*id)).collect();
         let poller = |id: &ShardId| PollFd::new(&self.pollers[id.index()].0, PollFlags::IN);

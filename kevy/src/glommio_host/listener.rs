@@ -1,6 +1,6 @@
 //! A listening socket, and the addresses of the connections that it accepts.
 
-use kevy_node::host::Door;
+use kevy_node::host::ConnectionKind;
 use rustix::fd::{AsFd, OwnedFd};
 use rustix::io::Errno;
 use rustix::net::{SocketAddrAny, SocketFlags, acceptfrom_with, getsockname};
@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Listener {
     socket: Arc<OwnedFd>,
-    door: Door,
+    door: ConnectionKind,
     address: ListenAddress,
 }
 
@@ -40,7 +40,10 @@ impl std::fmt::Display for ListenAddress {
 /// spreads connections over all of them. Shard 0 always watches them, because it may be in a long command when that happens.
 pub(crate) fn share_with_first(by_shard: &mut [Vec<Listener>]) {
     if let Some((first, others)) = by_shard.split_first_mut() {
-        let main = others.iter().flatten().filter(|of| of.door == Door::Main);
+        let main = others
+            .iter()
+            .flatten()
+            .filter(|listener| listener.door == ConnectionKind::Main);
         first.extend(main.cloned());
     }
 }
@@ -60,7 +63,7 @@ pub(crate) struct Accepted {
 
 impl Listener {
     /// Wraps a socket that listens at `address` and does not block.
-    pub(crate) fn new(socket: OwnedFd, door: Door, address: ListenAddress) -> Self {
+    pub(crate) fn new(socket: OwnedFd, door: ConnectionKind, address: ListenAddress) -> Self {
         Self {
             socket: Arc::new(socket),
             door,
@@ -69,7 +72,7 @@ impl Listener {
     }
 
     /// The kind of port that this listener serves.
-    pub(crate) fn door(&self) -> Door {
+    pub(crate) fn door(&self) -> ConnectionKind {
         self.door
     }
 

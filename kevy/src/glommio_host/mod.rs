@@ -49,8 +49,8 @@ use disk::GlommioDisk;
 use disk_thread::DiskThread;
 use executor::Outstanding;
 use kevy_node::host::{
-    Clock, Event, FitClients, Load, Patience, Peer, Received, Sent, Slot, Spread, Storage,
-    Transport,
+    Clock, Event, FitClients, Load, Peer, Received, Sent, Slot, Spread, Storage, Transport,
+    WaitLimit,
 };
 use kevy_node::internal::{Mesh, Message};
 use kevy_node::log::DiskOperation;
@@ -206,15 +206,16 @@ impl Transport for GlommioHost {
         let _ = self.collect(Duration::ZERO, events);
     }
 
-    async fn wait(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
+    async fn wait(&mut self, wait_limit: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
         self.network.begin_turn();
         if self.outstanding.any() {
             self.drive_disk().await;
         }
-        let has_work =
-            patience.none || patience.expects_messages || patience.deadline <= self.turn_began;
+        let has_work = wait_limit.none
+            || wait_limit.expects_messages
+            || wait_limit.deadline <= self.turn_began;
         self.network.idleness.begin_wait(has_work);
-        let waited = self.wait_for_events(patience, events).await;
+        let waited = self.wait_for_events(wait_limit, events).await;
         self.network.idleness.end_wait(!events.is_empty());
         waited
     }

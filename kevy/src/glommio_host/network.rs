@@ -17,7 +17,7 @@ use super::idleness::Idleness;
 use super::listener::Listener;
 use super::read_ahead::{AHEAD_BYTES, Ahead, FEWEST_CONNECTIONS, ReadAhead};
 use super::socket::{end_stream, retry};
-use kevy_node::host::{Door, Event, Peer, Received, Sent, Slot};
+use kevy_node::host::{ConnectionKind, Event, Peer, Received, Sent, Slot};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 pub(crate) use moving::Incoming;
@@ -153,7 +153,9 @@ impl Network {
             accept_again_at: None,
             has_accept_fault: false,
             connections: Vec::new(),
-            free: (balancer.as_ref()).map_or_else(Slots::default, |of| of.slots(of.own()).clone()),
+            free: (balancer.as_ref()).map_or_else(Slots::default, |balancer| {
+                balancer.slots(balancer.own()).clone()
+            }),
             closed: Vec::new(),
             unread_ends: Vec::new(),
             count,
@@ -243,7 +245,8 @@ impl Network {
 
     /// As [`Transport::peek_bytes`](kevy_node::host::Transport::peek_bytes).
     pub(crate) fn peek(&self, slot: Slot) -> &[u8] {
-        let ahead = connection_at(&self.connections, slot).and_then(|of| of.ahead.as_ref());
+        let ahead =
+            connection_at(&self.connections, slot).and_then(|connection| connection.ahead.as_ref());
         ahead.map_or(&[], Ahead::bytes)
     }
 
@@ -318,7 +321,11 @@ impl Network {
     /// Forgets a connection and leaves its socket to the kernel. The slot is not used again.
     pub(crate) fn close_at_exit(&mut self, slot: Slot) {
         let connection = self.connections.get_mut(slot.index());
-        std::mem::forget(connection.and_then(Option::take).map(|of| of.socket));
+        std::mem::forget(
+            connection
+                .and_then(Option::take)
+                .map(|connection| connection.socket),
+        );
     }
 
     /// As [`Transport::connect`](kevy_node::host::Transport::connect).
@@ -424,7 +431,7 @@ impl Network {
     }
 
     fn register(&mut self, arrival: Arrival, assigned: Option<Assigned>, events: &mut Vec<Event>) {
-        let is_unix = arrival.peer.door == Door::Unix;
+        let is_unix = arrival.peer.door == ConnectionKind::Unix;
         let connection = Connection::new(arrival.socket, is_unix, arrival.counted, assigned);
         let (slot, peer) = (self.free.take(), arrival.peer);
         if self.insert(slot, connection) {
@@ -461,14 +468,14 @@ impl Network {
         // There may be one forwarding connection for each client, so they must leave the reserve
         // alone as clients do.
         if kevy_node::scopes::is_of_forwarding(made.number)
-            && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(Door::Main)
+            && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(ConnectionKind::Main)
         {
             self.free.give_back([slot]);
             return self.connecting.refuse(made.number, "too many open files");
         }
         self.put(slot, Connection::new(made.socket.into(), false, None, None));
         let peer = Peer {
-            door: Door::Upstream(made.number),
+            door: ConnectionKind::Upstream(made.number),
             address: made.peer.to_string(),
             local_address: made.local.to_string(),
             local_ip: Some(made.local.ip()),

@@ -106,9 +106,8 @@ mod tests {
                 let (mut received, mut buffer, mut count) = (Vec::new(), vec![0; room], room);
                 while count == room {
                     count = match spare.take(&mut held, &socket, &mut buffer) {
-                        0 => {
-                            recv(&socket, &mut buffer[..], RecvFlags::empty()).map_or(0, |of| of.0)
-                        }
+                        0 => recv(&socket, &mut buffer[..], RecvFlags::empty())
+                            .map_or(0, |received| received.0),
                         count => count,
                     };
                     received.extend_from_slice(&buffer[..count]);

@@ -52,9 +52,9 @@ impl GlommioHost {
         };
         let before = self.spread.replace(spread);
         let is_fixed = load.fixed_by.is_some();
-        if before
-            .is_none_or(|of| of.active_shards != active_shards || (is_fixed && of.reason != reason))
-        {
+        if before.is_none_or(|spread| {
+            spread.active_shards != active_shards || (is_fixed && spread.reason != reason)
+        }) {
             self.network.set_active(active_shards.into(), is_fixed);
         }
         if let Some((to, share)) = transfer {

@@ -6,7 +6,7 @@ use super::mesh::{Doorbell, mesh};
 use super::network::DOORBELL;
 use super::*;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
-use kevy_node::host::Door;
+use kevy_node::host::ConnectionKind;
 use kevy_proto::ids::TransactionId;
 use mio::Waker;
 use std::collections::HashMap;
@@ -60,7 +60,11 @@ fn tcp_listener() -> (Listener, SocketAddr) {
     socket.set_nonblocking(true).unwrap();
     let address = socket.local_addr().unwrap();
     (
-        Listener::new(socket.into(), Door::Main, ListenAddress::Tcp(address)),
+        Listener::new(
+            socket.into(),
+            ConnectionKind::Main,
+            ListenAddress::Tcp(address),
+        ),
         address,
     )
 }
@@ -78,8 +82,8 @@ where
         .unwrap()
 }
 
-fn patience(host: &GlommioHost) -> Patience {
-    Patience {
+fn wait_limit(host: &GlommioHost) -> WaitLimit {
+    WaitLimit {
         none: false,
         deadline: host.now().monotonic + SECOND,
         expects_messages: false,
@@ -97,7 +101,7 @@ impl Echo {
     async fn run(mut self, mut host: GlommioHost) {
         let mut events = Vec::new();
         loop {
-            host.wait(patience(&host), &mut events).await.unwrap();
+            host.wait(wait_limit(&host), &mut events).await.unwrap();
             self.closed_in_this_turn.clear();
             for event in events.drain(..) {
                 match event {
@@ -252,7 +256,11 @@ fn a_reply_larger_than_every_buffer_arrives_whole() {
     let path = directory.path().join("socket");
     let socket = UnixListener::bind(&path).unwrap();
     socket.set_nonblocking(true).unwrap();
-    let listener = Listener::new(socket.into(), Door::Unix, ListenAddress::Unix(path.clone()));
+    let listener = Listener::new(
+        socket.into(),
+        ConnectionKind::Unix,
+        ListenAddress::Unix(path.clone()),
+    );
     with_echo(listener, || {
         let mut stream = UnixStream::connect(&path).unwrap();
         say(&mut stream, "small\n");
@@ -304,11 +312,11 @@ fn a_shutdown_is_reported_once() {
     let shard = on_executor(parts.remove(0), |mut host| async move {
         let mut events = Vec::new();
         while events.is_empty() {
-            host.wait(patience(&host), &mut events).await.unwrap();
+            host.wait(wait_limit(&host), &mut events).await.unwrap();
         }
-        let soon = Patience {
+        let soon = WaitLimit {
             deadline: host.now().monotonic,
-            ..patience(&host)
+            ..wait_limit(&host)
         };
         host.wait(soon, &mut events).await.unwrap();
         assert_eq!(events, [Event::ShutdownRequested]);
@@ -341,11 +349,11 @@ fn bounce(window: u64, hops: u64, through_glommio: bool) {
                 let mut left = window * hops / 2;
                 while left > 0 {
                     let begin = host.now().monotonic;
-                    let patience = Patience {
+                    let wait_limit = WaitLimit {
                         deadline: begin + 20 * SECOND,
-                        ..patience(&host)
+                        ..wait_limit(&host)
                     };
-                    host.wait(patience, &mut events).await.unwrap();
+                    host.wait(wait_limit, &mut events).await.unwrap();
                     assert!(
                         host.now().monotonic - begin < 10 * SECOND,
                         "a wake-up was lost"

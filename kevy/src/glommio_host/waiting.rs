@@ -6,7 +6,7 @@ use super::spin::Spin;
 use super::syncer::Syncer;
 use super::{GlommioHost, LONGEST_PARK, executor, moderation};
 use futures_lite::future::or;
-use kevy_node::host::{Event, Patience, Storage};
+use kevy_node::host::{Event, Storage, WaitLimit};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -62,7 +62,7 @@ impl GlommioHost {
 
     pub(super) async fn wait_for_events(
         &mut self,
-        patience: Patience,
+        patience: WaitLimit,
         events: &mut Vec<Event>,
     ) -> io::Result<()> {
         if let Some(now) = self.sleeps_at_once(patience) {
@@ -87,7 +87,7 @@ impl GlommioHost {
     /// The current time if the shard should sleep right away, without polling or pausing. Checking the poller first
     /// would add a system call to every wake-up on a contended core.
     #[inline]
-    fn sleeps_at_once(&mut self, patience: Patience) -> Option<kevy_proto::time::Instant> {
+    fn sleeps_at_once(&mut self, patience: WaitLimit) -> Option<kevy_proto::time::Instant> {
         if !self.has_slept || patience.none || !self.contention.was_contended(self.turn_began.nanos)
         {
             return None;
@@ -101,7 +101,7 @@ impl GlommioHost {
     }
 
     /// Polls, pauses or sleeps until there is something to do.
-    async fn idle(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<()> {
+    async fn idle(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<()> {
         if self.pause(patience, events)? {
             return Ok(());
         }
@@ -127,7 +127,7 @@ impl GlommioHost {
             || self.syncer.as_ref().is_some_and(Syncer::is_busy)
     }
 
-    fn spin_for(&mut self, patience: Patience) -> &mut Spin {
+    fn spin_for(&mut self, patience: WaitLimit) -> &mut Spin {
         if patience.expects_messages {
             &mut self.answer_spin
         } else {
@@ -138,7 +138,7 @@ impl GlommioHost {
     /// Polls for as long as that has been paying lately; whether there is something to do now, and how long it took.
     fn spin(
         &mut self,
-        patience: Patience,
+        patience: WaitLimit,
         events: &mut Vec<Event>,
     ) -> io::Result<(bool, Duration)> {
         let begin = self.clock.monotonic();
@@ -162,7 +162,7 @@ impl GlommioHost {
     }
 
     /// Lets requests gather if that has been paying lately; whether there is something to do now.
-    fn pause(&mut self, patience: Patience, events: &mut Vec<Event>) -> io::Result<bool> {
+    fn pause(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<bool> {
         let is_awaited = patience.expects_messages || self.awaits_disk();
         let Some(moderation) = &mut self.moderation else {
             return Ok(false);

@@ -193,7 +193,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
     for (index, track) in located
         .iter_mut()
         .enumerate()
-        .filter(|(index, _)| chosen.values().any(|of| of == index))
+        .filter(|(index, _)| chosen.values().any(|chosen| chosen == index))
     {
         let mut state = track.restore(Some(opener))?;
         // In byte order, the longest prefix of a key is the last.
@@ -201,7 +201,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
             chosen
                 .iter()
                 .rfind(|(stem, _)| entry.key().starts_with(stem.as_bytes()))
-                .is_some_and(|(_, of)| *of == index)
+                .is_some_and(|(_, chosen)| *chosen == index)
         });
         state.libraries.retain(|_| chosen.get("") == Some(&index));
         states.push(state);

@@ -43,7 +43,7 @@ impl Log {
             Err(error)
                 if error
                     .downcast_ref::<io::Error>()
-                    .is_some_and(|of| of.kind() == ErrorKind::BrokenPipe) =>
+                    .is_some_and(|error| error.kind() == ErrorKind::BrokenPipe) =>
             {
                 ExitCode::SUCCESS
             }
@@ -117,7 +117,7 @@ impl Log {
                 || self
                     .commands
                     .iter()
-                    .any(|of| of.as_bytes().eq_ignore_ascii_case(name)))
+                    .any(|command| command.as_bytes().eq_ignore_ascii_case(name)))
             && (self.patterns.is_empty() || has_key())
     }
 

@@ -1,8 +1,8 @@
 //! Going back in time: the threads that keep a server's history, and the commands that copy and read it (docs/RECOVERY.md).
 
+mod archiver;
 mod compress;
 mod follow;
-mod keeper;
 mod locate;
 mod log;
 mod priority;
@@ -12,8 +12,8 @@ mod source;
 mod time;
 mod verify;
 
+pub(crate) use archiver::Archiver;
 pub(crate) use follow::follow;
-pub(crate) use keeper::Keeper;
 pub(crate) use log::Log;
 pub(crate) use restore::Restore;
 pub(crate) use source::is_backup;

@@ -116,7 +116,7 @@ impl Restore {
                     || self
                         .patterns
                         .iter()
-                        .any(|of| glob::matches(of.as_encoded_bytes(), entry.key()));
+                        .any(|pattern| glob::matches(pattern.as_encoded_bytes(), entry.key()));
                 let is_alive = entry.deadline().is_none_or(|at| at > now);
                 expired += u64::from(matches && !is_alive);
                 matches && is_alive

@@ -24,8 +24,8 @@ fn duration(text: &str) -> Option<SignedDuration> {
 
 pub(crate) fn parse_duration(text: &str) -> Result<u64, &'static str> {
     duration(text)
-        .filter(|of| of.as_secs() > 0)
-        .map(|of| of.as_millis() as u64)
+        .filter(|duration| duration.as_secs() > 0)
+        .map(|duration| duration.as_millis() as u64)
         .ok_or("give a duration of a second or more, such as 12h or 7d")
 }
 

@@ -244,7 +244,7 @@ impl Loader {
     fn select(&mut self, database: u64, path: &Path) -> Result<(), TransferError> {
         let number = u32::try_from(database)
             .ok()
-            .filter(|of| *of < MAX_DATABASES);
+            .filter(|number| *number < MAX_DATABASES);
         let number = number.ok_or_else(|| TransferError::Database(path.to_owned(), database))?;
         self.current = database;
         if self.chosen.is_none() {
@@ -286,7 +286,8 @@ impl Loader {
             })?;
             match step {
                 AofStep::Request { offset, args } if args.at(0).eq_ignore_ascii_case(b"SELECT") => {
-                    let database = parse_i64(args.at(1)).and_then(|of| u64::try_from(of).ok());
+                    let database =
+                        parse_i64(args.at(1)).and_then(|number| u64::try_from(number).ok());
                     let misplaced = || Refusal::Misplaced.into_error(&path, offset, args);
                     self.select(database.ok_or_else(misplaced)?, &path)?;
                 }

@@ -60,7 +60,9 @@ impl Skipped {
                 return true;
             }
             Kind::FlushAll => self.0.clear(),
-            Kind::FlushDatabase => self.0.retain(|(of, _), _| *of != database),
+            Kind::FlushDatabase => self
+                .0
+                .retain(|(key_database, _), _| *key_database != database),
             Kind::SwapDatabases => {
                 let pair = [number(1), number(2)];
                 for ((of, key), kind) in std::mem::take(&mut self.0) {

@@ -205,7 +205,12 @@ mod tests {
     #[test]
     fn a_page_is_sparse_once_many_of_its_blocks_are_free() {
         let mut blocks: Vec<Vec<u8>> = (0..4000).map(|_| vec![1; 1700]).collect();
-        let sparse = |blocks: &[Vec<u8>]| blocks.iter().filter(|of| is_on_sparse_page(of)).count();
+        let sparse = |blocks: &[Vec<u8>]| {
+            blocks
+                .iter()
+                .filter(|block| is_on_sparse_page(block))
+                .count()
+        };
         assert!(sparse(&blocks) < 400);
         blocks = blocks.into_iter().step_by(4).collect();
         assert!(sparse(&blocks) > 900);
@@ -221,7 +226,7 @@ mod tests {
             block.extend((block.len()..length).map(|at| at as u8));
             block.truncate(length);
             block.shrink_to_fit();
-            assert!(block.iter().enumerate().all(|(at, of)| *of == at as u8));
+            assert!(block.iter().enumerate().all(|(at, byte)| *byte == at as u8));
             // SAFETY: it is a live block of this allocator.
             let bytes = unsafe { libmimalloc_sys::mi_usable_size(block.as_ptr().cast()) };
             assert!(Class::of(length).is_none_or(|class| class.bytes() == bytes));

@@ -115,7 +115,7 @@ impl State {
 mod tests {
     use super::*;
 
-    const WELL: Health = Health {
+    const HEALTHY: Health = Health {
         not_ready: None,
         not_primary: None,
     };
@@ -126,7 +126,7 @@ mod tests {
             .lock()
             .shards
             .iter()
-            .filter_map(|of| Some(of.health.as_ref()?.0))
+            .filter_map(|shard| Some(shard.health.as_ref()?.0))
             .min();
         let state =
             board.state(reported.unwrap_or_else(Instant::now) + Duration::from_secs(seconds));
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(probes(&board, 3600), [true, false, false]);
         board.reset(2);
         assert_eq!(probes(&board, 3600), [true, false, false]);
-        board.health(ShardId(0), WELL);
+        board.health(ShardId(0), HEALTHY);
         assert_eq!(probes(&board, 0), [true, false, false]);
     }
 
@@ -147,7 +147,7 @@ mod tests {
     fn a_silent_shard_ends_readiness_and_later_liveness() {
         let board = Board::default();
         board.reset(1);
-        board.health(ShardId(0), WELL);
+        board.health(ShardId(0), HEALTHY);
         assert_eq!(probes(&board, 3), [true, true, true]);
         assert_eq!(probes(&board, 4), [true, false, false]);
         assert_eq!(probes(&board, 61), [false, false, false]);

@@ -140,7 +140,7 @@ impl Families {
             family.set_field_type(kind);
             family.set_metric(
                 metrics
-                    .map(|(of, value)| metric(kind, of, &value))
+                    .map(|(labels, value)| metric(kind, labels, &value))
                     .collect(),
             );
             family

@@ -1,7 +1,7 @@
 //! As much of an HTTP server as scrapes and probes need: one `GET` or `HEAD` for each connection, on one thread.
 
 use crate::glommio_host::descriptors::Reserve;
-use kevy_node::host::Door;
+use kevy_node::host::ConnectionKind;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use std::collections::VecDeque;
@@ -97,7 +97,7 @@ impl Server {
             // There are so few sockets that all are tried after any event, or after a signal.
             _ = self.poll.poll(&mut events, Some(TICK));
             while let Ok((stream, _)) = self.listener.accept() {
-                let ceiling = Reserve::new(shards(), false).ceiling(Door::Main);
+                let ceiling = Reserve::new(shards(), false).ceiling(ConnectionKind::Main);
                 if (stream.as_raw_fd() as u64) < ceiling {
                     self.admit(stream, &answer);
                 }

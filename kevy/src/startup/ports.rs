@@ -7,7 +7,7 @@
 
 use super::StartError;
 use crate::glommio_host::listener::{ListenAddress, Listener, set_tcp_options};
-use kevy_node::host::Door;
+use kevy_node::host::ConnectionKind;
 use kevy_node::settings::ReplicationRole;
 use kevy_node::settings::internal::Settings;
 use kevy_proto::ids::ShardId;
@@ -45,14 +45,20 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
         bind_own(
             settings,
             port,
-            Door::Election,
+            ConnectionKind::Election,
             &mut by_shard[0],
             election_fault,
         )?;
     }
     if settings.cluster.sentinel_port != 0 {
         let port = settings.cluster.sentinel_port;
-        bind_own(settings, port, Door::Main, &mut by_shard[0], sentinel_fault)?;
+        bind_own(
+            settings,
+            port,
+            ConnectionKind::Main,
+            &mut by_shard[0],
+            sentinel_fault,
+        )?;
     }
     if let Some(path) = &settings.server.unixsocket {
         by_shard[0].push(bind_unix(settings, Path::new(path))?);
@@ -129,7 +135,7 @@ fn bind_shared(
         sockets.push(socket);
     }
     for (socket, listeners) in sockets.into_iter().zip(shards) {
-        listeners.push(listen(settings, socket, Door::Main, address).map_err(fault)?);
+        listeners.push(listen(settings, socket, ConnectionKind::Main, address).map_err(fault)?);
     }
     Ok(())
 }
@@ -141,7 +147,7 @@ fn bind_cluster(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(
         return Err(StartError::ClusterPorts { first, last });
     }
     for ((shard, port), listeners) in (0..).zip(first..).zip(by_shard) {
-        let door = Door::Shard(ShardId(shard));
+        let door = ConnectionKind::Shard(ShardId(shard));
         bind_own(settings, port as u16, door, listeners, listen_fault)?;
     }
     Ok(())
@@ -155,7 +161,7 @@ fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Resu
         return Err(StartError::ReplicationPorts { first, last });
     }
     for port in first..=last {
-        let door = Door::Replication;
+        let door = ConnectionKind::Replication;
         bind_own(
             settings,
             port as u16,
@@ -171,7 +177,7 @@ fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Resu
 fn bind_own(
     settings: &Settings,
     port: u16,
-    door: Door,
+    door: ConnectionKind,
     listeners: &mut Vec<Listener>,
     fault: fn(SocketAddr, io::Error) -> StartError,
 ) -> Result<(), StartError> {
@@ -206,7 +212,7 @@ fn tcp_socket(settings: &Settings, ip: IpAddr) -> io::Result<Socket> {
 fn listen(
     settings: &Settings,
     socket: Socket,
-    door: Door,
+    door: ConnectionKind,
     address: SocketAddr,
 ) -> io::Result<Listener> {
     socket.listen(backlog(settings))?;
@@ -287,7 +293,11 @@ fn bind_unix(settings: &Settings, path: &Path) -> Result<Listener, StartError> {
     }
     socket.listen(backlog(settings)).map_err(fault)?;
     let address = ListenAddress::Unix(path.to_owned());
-    Ok(Listener::new(OwnedFd::from(socket), Door::Unix, address))
+    Ok(Listener::new(
+        OwnedFd::from(socket),
+        ConnectionKind::Unix,
+        address,
+    ))
 }
 
 /// Removes the socket file at the end.
@@ -372,10 +382,13 @@ mod tests {
 
     #[test]
     fn only_a_replica_starts_when_its_default_replication_ports_are_taken() {
-        let (mut settings, listeners) =
-            bound(2, |of| of.replication.role = ReplicationRole::Primary);
+        let (mut settings, listeners) = bound(2, |settings| {
+            settings.replication.role = ReplicationRole::Primary
+        });
         let all = listeners.into_iter().flatten();
-        let _taken: Vec<_> = all.filter(|of| of.door() == Door::Replication).collect();
+        let _taken: Vec<_> = all
+            .filter(|listener| listener.door() == ConnectionKind::Replication)
+            .collect();
         assert!(bind_for_role(settings.clone()).is_err());
         settings.replication.role = ReplicationRole::Replica;
         let mut chosen = settings.clone();
@@ -383,7 +396,12 @@ mod tests {
         assert!(bind_for_role(chosen).is_err());
         let (listeners, role) = bind_for_role(settings).unwrap();
         assert_eq!(role, ReplicationRole::Standalone);
-        assert!(listeners.iter().flatten().all(|of| of.door() == Door::Main));
+        assert!(
+            listeners
+                .iter()
+                .flatten()
+                .all(|listener| listener.door() == ConnectionKind::Main)
+        );
     }
 
     #[test]
@@ -396,8 +414,8 @@ mod tests {
             .iter()
             .map(|listeners| listeners.iter().map(Listener::door).collect())
             .collect();
-        let own = |shard| Door::Shard(ShardId(shard));
-        assert_eq!(doors, [vec![Door::Main, own(0)], vec![own(1)]]);
+        let own = |shard| ConnectionKind::Shard(ShardId(shard));
+        assert_eq!(doors, [vec![ConnectionKind::Main, own(0)], vec![own(1)]]);
         settings.cluster.port_base = Some(65535);
         assert!(matches!(
             bind_cluster(&settings, &mut [vec![]]),
@@ -420,7 +438,11 @@ mod tests {
         assert_eq!(
             doors,
             [
-                vec![Door::Main, Door::Replication, Door::Replication],
+                vec![
+                    ConnectionKind::Main,
+                    ConnectionKind::Replication,
+                    ConnectionKind::Replication
+                ],
                 vec![]
             ]
         );

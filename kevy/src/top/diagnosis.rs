@@ -72,7 +72,7 @@ pub(super) fn of_group<'a>(
             .info
             .as_ref()
             .ok()
-            .and_then(|of| filled(of, "group_id"));
+            .and_then(|info| filled(info, "group_id"));
         id.is_none() || id == group_id
     })
 }
@@ -130,7 +130,7 @@ impl Report {
             }
         }
         let mut differing =
-            infos(answers).filter_map(|(_, of)| filled(of, "scopes_differing_members"));
+            infos(answers).filter_map(|(_, info)| filled(info, "scopes_differing_members"));
         if let Some(names) = differing
             .next()
             .filter(|_| !self.differences.contains_key(SCOPES))
@@ -223,16 +223,16 @@ impl Report {
     /// Returns whether a member that is not in the list `new` writes a scope.
     fn examine_leaving(&mut self, new: &str) -> bool {
         let held: Vec<_> = (self.scopes.iter())
-            .filter(|of| !new.split(',').any(|name| name == of.owner))
-            .filter(|of| {
+            .filter(|scope| !new.split(',').any(|name| name == scope.owner))
+            .filter(|scope| {
                 self.servers
                     .iter()
-                    .any(|server| server.name.as_ref() == Some(&of.owner))
+                    .any(|server| server.name.as_ref() == Some(&scope.owner))
             })
-            .map(|of| {
+            .map(|scope| {
                 format!(
                     "{} cannot leave the group while it writes scope '{}'",
-                    of.owner, of.prefix
+                    scope.owner, scope.prefix
                 )
             })
             .collect();
@@ -257,8 +257,8 @@ impl Report {
                     let members = info.rows("member");
                     let unheard = members
                         .values()
-                        .filter(|of| !of.is_set("up"))
-                        .filter_map(|of| of.text("id"));
+                        .filter(|member| !member.is_set("up"))
+                        .filter_map(|member| member.text("id"));
                     // A member that is starting is heard, but does not count as up.
                     let down = info.text("election_down").or(info.text("scopes_down"));
                     let is_down = |other: &str| {
@@ -267,17 +267,19 @@ impl Report {
                             .any(|name| name == other)
                     };
                     let is_silent = |other: &&str| {
-                        infos(answers)
-                            .any(|(name, of)| name == *other && (!is_starting(of) || is_down(name)))
+                        infos(answers).any(|(name, info)| {
+                            name == *other && (!is_starting(info) || is_down(name))
+                        })
                     };
                     // A member with a failing disk falls silent on purpose, in order to be
                     // replaced.
-                    let is_sick = |other: &&str| {
-                        infos(answers).any(|(name, of)| {
-                            name == *other && of.text("aof_last_write_status") == Some("err")
+                    let is_unhealthy = |other: &&str| {
+                        infos(answers).any(|(name, info)| {
+                            name == *other && info.text("aof_last_write_status") == Some("err")
                         })
                     };
-                    for other in unheard.filter(|of| is_silent(of) && !is_sick(of)) {
+                    for other in unheard.filter(|member| is_silent(member) && !is_unhealthy(member))
+                    {
                         self.add(
                             format!("{name} does not hear {other}"),
                             "Check the election ports between them, and their logs",
@@ -353,8 +355,9 @@ impl Report {
         } else {
             None
         };
-        let is_silent =
-            |(of, _): &(Sample, Details)| of.info.as_ref().is_err_and(|reason| reason != EMBEDDED);
+        let is_silent = |(sample, _): &(Sample, Details)| {
+            sample.info.as_ref().is_err_and(|reason| reason != EMBEDDED)
+        };
         let remedy = patience.unwrap_or(if answers.iter().any(is_silent) {
             "Start the members that do not answer: one of them may have the newest keys. Only if its data is gone, run SCOPE TAKEOVER on a member with a copy; it names a better one if there is any"
         } else {
@@ -363,13 +366,13 @@ impl Report {
         let is_member = |name: &str| {
             self.servers
                 .iter()
-                .any(|of| of.name.as_deref() == Some(name))
+                .any(|server| server.name.as_deref() == Some(name))
         };
         let (orphaned, closed): (Vec<&Scope>, Vec<&Scope>) = (self.scopes.iter())
-            .filter(|of| {
-                !is_member(&of.writer) || ["vacant", "fenced", "down"].contains(&&*of.state)
+            .filter(|scope| {
+                !is_member(&scope.writer) || ["vacant", "fenced", "down"].contains(&&*scope.state)
             })
-            .partition(|of| !is_member(&of.writer));
+            .partition(|scope| !is_member(&scope.writer));
         let orphaned = orphaned.into_iter().map(|scope| Problem {
             what: format!(
                 "the writer of scope '{}', {}, is not in peers",
@@ -385,7 +388,7 @@ impl Report {
             ),
             remedy,
         });
-        let short = (self.scopes.iter()).filter(|of| lacks_replicas(answers, of));
+        let short = (self.scopes.iter()).filter(|scope| lacks_replicas(answers, scope));
         let short = short.map(|scope| Problem {
             what: format!("scope '{}' has too few followers, and refuses writes", scope.prefix),
             remedy: "Start its followers, let another member follow it, or lower min-replicas-to-write",
@@ -467,7 +470,7 @@ fn differences(answers: &Answers) -> BTreeMap<String, BTreeMap<String, String>> 
 fn comparable(name: &str, value: &str, is_member: bool) -> Option<String> {
     let is_alias = name.contains("slave") || name.contains("ziplist");
     if is_alias
-        || NOT_COMPARED.split(' ').any(|of| of == name)
+        || NOT_COMPARED.split(' ').any(|skipped| skipped == name)
         || (name.starts_with("cluster-") && !is_member)
     {
         return None;

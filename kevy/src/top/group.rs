@@ -70,7 +70,9 @@ impl Group {
     pub(super) fn sample(&mut self) -> Vec<Sample> {
         let mut samples: Vec<Sample> = std::thread::scope(|scope| {
             let servers = self.0.iter_mut();
-            let threads: Vec<_> = servers.map(|of| scope.spawn(|| of.sample())).collect();
+            let threads: Vec<_> = servers
+                .map(|server| scope.spawn(|| server.sample()))
+                .collect();
             let samples = threads.into_iter().map(|thread| thread.join().ok());
             samples.flatten().collect()
         });
@@ -83,7 +85,11 @@ impl Group {
         // A server may be known under two addresses.
         let mut runs = Vec::new();
         samples.retain(|sample| {
-            let run = sample.info.as_ref().ok().and_then(|of| of.text("run_id"));
+            let run = sample
+                .info
+                .as_ref()
+                .ok()
+                .and_then(|info| info.text("run_id"));
             run.is_none_or(|run| {
                 runs.push(run.to_owned());
                 runs.iter().filter(|known| *known == run).count() == 1
@@ -96,10 +102,9 @@ impl Group {
     /// As [`Group::sample`], with details.
     pub(super) fn describe(&mut self) -> Vec<(Sample, Details)> {
         let samples = self.sample().into_iter().map(|sample| {
-            let server = self
-                .0
-                .iter_mut()
-                .find(|of| sample.info.is_ok() && of.endpoint.to_string() == sample.address);
+            let server = self.0.iter_mut().find(|server| {
+                sample.info.is_ok() && server.endpoint.to_string() == sample.address
+            });
             let details = server.map(|server| Details {
                 settings: server.ask_for_pairs(&["CONFIG", "GET", "*"]),
                 scopes: server.ask_for_pairs(&["SCOPE", "LIST"]),
@@ -113,7 +118,9 @@ impl Group {
         let members = info.rows("member");
         for member in members.values() {
             let name = member.text("id").map(String::from);
-            let address = member.text("address").and_then(|of| of.rsplit_once(':'));
+            let address = member
+                .text("address")
+                .and_then(|address| address.rsplit_once(':'));
             if let Some(known) = self.0.iter_mut().find(|known| known.name == name) {
                 known.is_embedded |= member.is_set("embedded");
             } else {

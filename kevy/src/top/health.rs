@@ -15,7 +15,9 @@ pub(super) fn role(info: &Info) -> &str {
 
 pub(super) fn keys(info: &Info) -> f64 {
     let databases = info.rows("db");
-    let keys = databases.values().filter_map(|of| of.number("keys"));
+    let keys = databases
+        .values()
+        .filter_map(|database| database.number("keys"));
     keys.fold(0.0, |sum, keys| sum + keys)
 }
 
@@ -30,7 +32,7 @@ pub(super) fn trouble(info: &Info) -> Option<(&'static str, &'static str)> {
     const WAIT: &str = "Wait until it is done";
     let is = |name, value| info.text(name) == Some(value);
     let members = info.rows("member");
-    let has_primary = members.is_empty() || members.values().any(|of| of.is_set("primary"));
+    let has_primary = members.is_empty() || members.values().any(|member| member.is_set("primary"));
     let number = |name| info.number(name).unwrap_or(0.0);
     let counted = number("used_memory") - number("mem_not_counted_for_evict");
     let is_full = number("maxmemory") > 0.0 && counted > number("maxmemory");

@@ -30,7 +30,10 @@ pub(crate) struct Top {
 }
 
 fn interval(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse().ok().filter(|of| (0.1..=3600.0).contains(of));
+    let seconds = text
+        .parse()
+        .ok()
+        .filter(|seconds| (0.1..=3600.0).contains(seconds));
     let interval = seconds.map(Duration::from_secs_f64);
     interval.ok_or("give a number from 0.1 to 3600")
 }

@@ -24,7 +24,9 @@ pub(super) fn complete_copies(answers: &Answers, group_id: Option<&str>, prefix:
         matches!(copy.text("copy"), Some("standby" | "complete"))
     };
     let names: Vec<_> = of_group(answers, group_id)
-        .filter(|(_, of)| (of.scopes.iter()).any(|(of, words)| of == prefix && is_complete(words)))
+        .filter(|(_, details)| {
+            (details.scopes.iter()).any(|(scope, words)| scope == prefix && is_complete(words))
+        })
         .map(|(sample, _)| sample.label())
         .collect();
     if names.is_empty() {
@@ -41,13 +43,18 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
         let mut settings = details.settings.iter();
         let (_, least) = settings.find(|(name, _)| name == "min-replicas-to-write")?;
         let followers = info.text("scope_followers")?.split(',');
-        let followers =
-            followers.filter(|of| of.split_once('=').is_some_and(|of| of.0 == scope.prefix));
+        let followers = followers.filter(|follower| {
+            follower
+                .split_once('=')
+                .is_some_and(|pair| pair.0 == scope.prefix)
+        });
         let replicas = info.number("connected_slaves").unwrap_or_default() as usize;
         Some(followers.count() + replicas < least.parse().ok()?)
     };
-    let mut owners = answers.iter().filter(|(of, _)| of.label() == scope.owner);
-    scope.state == "open" && owners.any(|of| lacks(of) == Some(true))
+    let mut owners = answers
+        .iter()
+        .filter(|(sample, _)| sample.label() == scope.owner);
+    scope.state == "open" && owners.any(|answer| lacks(answer) == Some(true))
 }
 
 /// What keeps a member from taking its scopes over safely.
@@ -110,8 +117,8 @@ pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
             )
         })?;
         let owner = view.text("owner")?;
-        let is_embedded = |(of, _): &(Sample, Details)| {
-            of.label() == owner && of.info.as_ref().is_err_and(|reason| reason == EMBEDDED)
+        let is_embedded = |(sample, _): &(Sample, Details)| {
+            sample.label() == owner && sample.info.as_ref().is_err_and(|reason| reason == EMBEDDED)
         };
         let state = match view.text("state")? {
             "taken" => "taken over",
@@ -150,7 +157,7 @@ mod tests {
         };
         problems_of_member(&(sample, details))
             .into_iter()
-            .map(|of| of.what)
+            .map(|problem| problem.what)
             .collect()
     }
 

@@ -42,8 +42,8 @@ pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
 pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> Vec<Line> {
     let shown = shown(samples, chosen);
     let rows = samples.iter().enumerate().map(|(index, sample)| {
-        let (cells, is_well) = server_cells(sample);
-        let style = match (is_well, index == shown) {
+        let (cells, is_healthy) = server_cells(sample);
+        let style = match (is_healthy, index == shown) {
             (false, _) => Style::Trouble,
             (true, true) => Style::Chosen,
             (true, false) => Style::Plain,
@@ -102,7 +102,7 @@ fn unwritten_scopes(samples: &[Sample]) -> Option<String> {
             .filter_map(|sample| sample.info.as_ref().ok())
     };
     let all = infos().find_map(|info| info.number("scopes"))?;
-    let open: f64 = infos().filter_map(|of| of.number("scopes_open")).sum();
+    let open: f64 = infos().filter_map(|info| info.number("scopes_open")).sum();
     (open < all).then(|| {
         format!(
             "{} of {all} scopes have no writer among these servers",
@@ -226,7 +226,10 @@ pub(super) fn table(
         .map(|name| name.trim_start_matches('<').to_owned());
     rows.insert(0, (titles.collect(), Style::Heading));
     let columns = heading.split(',').enumerate().map(|(index, name)| {
-        let width = rows.iter().map(|(of, _)| of[index].chars().count()).max();
+        let width = rows
+            .iter()
+            .map(|(cells, _)| cells[index].chars().count())
+            .max();
         // The width is capped, since a format width is limited to 16 bits.
         (index, name.starts_with('<'), width.unwrap_or(0).min(255))
     });
@@ -282,7 +285,7 @@ mod tests {
         ];
         let text: Vec<_> = lines(&samples, None, 80)
             .into_iter()
-            .map(|of| of.text)
+            .map(|line| line.text)
             .collect();
         assert_eq!(
             text,

@@ -61,15 +61,15 @@ fn text(report: &Report) -> String {
         .iter()
         .map(|id| format!("Group {id}"))
         .collect();
-    let servers = report.servers.iter().map(|of| {
+    let servers = report.servers.iter().map(|server| {
         vec![
-            cell(of.name.as_ref()),
-            of.address.clone(),
-            cell(of.role.as_ref()),
-            cell(of.epoch),
-            cell(of.lag),
-            cell(of.keys),
-            of.state.clone(),
+            cell(server.name.as_ref()),
+            server.address.clone(),
+            cell(server.role.as_ref()),
+            cell(server.epoch),
+            cell(server.lag),
+            cell(server.keys),
+            server.state.clone(),
         ]
     });
     lines.extend(tabulate(
@@ -77,12 +77,12 @@ fn text(report: &Report) -> String {
         servers.collect(),
     ));
     if !report.scopes.is_empty() {
-        let cells = |of: &Scope| {
+        let cells = |scope: &Scope| {
             vec![
-                of.prefix.clone(),
-                of.owner.clone(),
-                cell(Some(of.standbys.join(",")).filter(|names| !names.is_empty())),
-                of.state.clone(),
+                scope.prefix.clone(),
+                scope.owner.clone(),
+                cell(Some(scope.standbys.join(",")).filter(|names| !names.is_empty())),
+                scope.state.clone(),
             ]
         };
         lines.extend(tabulate(
@@ -127,8 +127,8 @@ fn histories(report: &Report) -> Vec<String> {
 /// What has happened to the servers' files, and needs no remedy.
 fn notes(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
-    lines.extend(report.servers.iter().filter_map(|of| {
-        let (name, files) = of.name.as_ref().zip(of.unreplicated_files.as_ref())?;
+    lines.extend(report.servers.iter().filter_map(|server| {
+        let (name, files) = server.name.as_ref().zip(server.unreplicated_files.as_ref())?;
         Some(format!(
             "A resync has replaced keys of {name}, which saved them in {files} in its data directory. To read such a file, replay it into a scratch server with `redis-cli --pipe < FILE`"
         ))

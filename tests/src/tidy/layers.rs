@@ -265,7 +265,7 @@ const PURE_FILES: &[&str] = &[
     "crates/kevy-client/src/bracket.rs",
     "crates/kevy-client/src/call.rs",
     "crates/kevy-client/src/cluster/backoff.rs",
-    "crates/kevy-client/src/cluster/informants.rs",
+    "crates/kevy-client/src/cluster/topology_sources.rs",
     "crates/kevy-client/src/cluster/redirect.rs",
     "crates/kevy-client/src/cluster/router.rs",
     "crates/kevy-client/src/cluster/topology.rs",

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use super::redirect::is_cross_slot;
-use super::router::{Journey, Router, topology_call};
+use super::router::{RoutedCall, Router, topology_call};
 use super::writers::scopes_call;
 use crate::bracket::Open;
 use crate::link::{Failure, Link, LinkOwner, Socket};
@@ -64,25 +64,25 @@ impl<C: LinkOwner> Driver<C> {
 
     pub(crate) async fn shard_of(&mut self, key: &[u8]) -> KevyResult<&mut C> {
         let call = Call::read("GET").key(key);
-        let target = self.router.depart(&call).target().clone();
+        let target = self.router.begin_call(&call).target().clone();
         // The user has used this connection directly, so the router has not seen its failures or redirects.
         let client = self.clients.get_mut(&target);
         if client.is_some_and(|client| client.link().take_doubt()) {
             self.router.suspect(&target);
         }
-        let mut journey = self.depart(&call).await;
-        while let Err(error) = self.reach(journey.target()).await {
+        let mut routed = self.begin_call(&call).await;
+        while let Err(error) = self.reach(routed.target()).await {
             let failure = Err(Failure::unsent(error));
-            if let Some(Err(error)) = self.router.arrive(&mut journey, failure) {
+            if let Some(Err(error)) = self.router.arrive(&mut routed, failure) {
                 return Err(error);
             }
-            self.prepare(&mut journey).await;
+            self.prepare(&mut routed).await;
         }
         // A transaction on a new connection would run unguarded.
         if std::mem::take(&mut self.has_lost_watch) {
             return Err(KevyError::Closed);
         }
-        let client = self.clients.get_mut(journey.target());
+        let client = self.clients.get_mut(routed.target());
         client.ok_or(KevyError::Closed)
     }
 
@@ -134,69 +134,69 @@ impl<C: LinkOwner> Driver<C> {
     }
 
     pub(crate) async fn send(&mut self, call: &Call) -> KevyResult<Reply> {
-        let mut journey = self.depart(call).await;
-        let outcome = self.attempt(&mut journey).await;
-        self.carry(journey, outcome).await
+        let mut routed = self.begin_call(call).await;
+        let outcome = self.attempt(&mut routed).await;
+        self.carry(routed, outcome).await
     }
 
-    async fn depart<'a>(&mut self, call: &'a Call) -> Journey<'a> {
-        let journey = self.router.depart(call);
-        self.drop_if_ended(journey.target());
+    async fn begin_call<'a>(&mut self, call: &'a Call) -> RoutedCall<'a> {
+        let routed = self.router.begin_call(call);
+        self.drop_if_ended(routed.target());
         if !self.router.wants_refresh(self.refreshed_at.elapsed()) {
-            return journey;
+            return routed;
         }
         self.refresh().await;
-        let journey = self.router.depart(call);
-        self.drop_if_ended(journey.target());
-        journey
+        let routed = self.router.begin_call(call);
+        self.drop_if_ended(routed.target());
+        routed
     }
 
     /// Retries and redirects a command after its first attempt, until it has a final outcome.
     async fn carry(
         &mut self,
-        mut journey: Journey<'_>,
+        mut routed: RoutedCall<'_>,
         mut outcome: Result<Reply, Failure>,
     ) -> KevyResult<Reply> {
         loop {
-            if let Some(end) = self.router.arrive(&mut journey, outcome) {
-                if !journey.may_move() {
+            if let Some(end) = self.router.arrive(&mut routed, outcome) {
+                if !routed.may_move() {
                     return end;
                 }
                 self.refresh().await;
-                if !self.router.resume(&mut journey) {
+                if !self.router.resume(&mut routed) {
                     return end;
                 }
             }
-            self.prepare(&mut journey).await;
-            outcome = self.attempt(&mut journey).await;
+            self.prepare(&mut routed).await;
+            outcome = self.attempt(&mut routed).await;
         }
     }
 
     /// Waits or refreshes the topology, if the command needs that before its next attempt.
-    async fn prepare(&mut self, journey: &mut Journey<'_>) {
-        if let Some(pause) = journey.take_pause() {
+    async fn prepare(&mut self, routed: &mut RoutedCall<'_>) {
+        if let Some(pause) = routed.take_pause() {
             C::Socket::sleep(pause).await;
         }
-        if journey.take_refresh() {
+        if routed.take_refresh() {
             let answered = self.refresh().await;
-            journey.note_witnesses(&answered);
+            routed.note_witnesses(&answered);
         }
-        self.router.reroute(journey);
-        self.drop_if_ended(journey.target());
+        self.router.reroute(routed);
+        self.drop_if_ended(routed.target());
     }
 
-    async fn attempt(&mut self, journey: &mut Journey<'_>) -> Result<Reply, Failure> {
-        if self.transaction(journey.target()).multi {
-            journey.make_last();
+    async fn attempt(&mut self, routed: &mut RoutedCall<'_>) -> Result<Reply, Failure> {
+        if self.transaction(routed.target()).multi {
+            routed.make_last();
         }
-        let reached = self.reach(journey.target()).await;
-        let (link, call) = (reached.map_err(Failure::unsent)?, journey.call());
-        if journey.is_asking() {
+        let reached = self.reach(routed.target()).await;
+        let (link, call) = (reached.map_err(Failure::unsent)?, routed.call());
+        if routed.is_asking() {
             link.exchange(&Call::read("ASKING")).await?;
         }
         let reply = link.exchange(call).await?;
-        if !journey.is_last() && !link.vouches_for(call, &reply).await {
-            journey.make_last();
+        if !routed.is_last() && !link.vouches_for(call, &reply).await {
+            routed.make_last();
         }
         Ok(reply)
     }
@@ -260,7 +260,7 @@ impl<C: LinkOwner> Driver<C> {
     /// answered.
     async fn refresh(&mut self) -> Vec<Address> {
         let (mut answered, mut silent) = (Vec::new(), 0);
-        for node in self.router.informants().into_iter().take(MAX_ASKED) {
+        for node in self.router.topology_sources().into_iter().take(MAX_ASKED) {
             let answer = self.ask(&node).await;
             let is_silent = matches!(answer, Err(KevyError::TimedOut));
             self.router.note_asked(&node, is_silent);

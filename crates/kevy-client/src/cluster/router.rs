@@ -1,6 +1,6 @@
 //! Where a command goes, and where it goes next: the decisions of a cluster's client, without I/O.
 //!
-//! A host takes a [`Journey`] for a command, waits and refreshes as it says, carries the command to its target, and hands
+//! A host takes a [`RoutedCall`] for a command, waits and refreshes as it says, carries the command to its target, and hands
 //! the outcome to [`Router::arrive`], until that gives the end of it. Redirects, pauses and failures are counted on the
 //! journey, and each has its bound.
 
@@ -11,8 +11,8 @@ use kevy_proto::resp::Reply;
 use kevy_proto::slot::slot_of;
 
 use super::backoff::{backoff, jittered};
-use super::informants::Informants;
 use super::redirect::{Redirect, lacks_replicas, redirect};
+use super::topology_sources::TopologySources;
 use super::writers::Writers;
 use super::{Address, ClusterOptions, Topology};
 use crate::link::Failure;
@@ -26,7 +26,7 @@ const PROMPT_REDIRECTS: u32 = 3;
 pub(crate) struct Router {
     seed: Address,
     topology: Topology,
-    informants: Informants,
+    topology_sources: TopologySources,
     writers: Writers,
     /// A command has ended in a way that suggests another writer, and nobody has told the topology since.
     is_stale: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Router {
 /// In a pipeline many journeys begin at once, and end one after the other.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(crate) struct Journey<'a> {
+pub(crate) struct RoutedCall<'a> {
     call: &'a Call,
     target: Address,
     asking: bool,
@@ -66,7 +66,7 @@ pub(crate) struct Journey<'a> {
     failures: u32,
 }
 
-impl<'a> Journey<'a> {
+impl<'a> RoutedCall<'a> {
     /// The command.
     pub(crate) fn call(&self) -> &'a Call {
         self.call
@@ -127,7 +127,7 @@ impl Router {
     pub(crate) fn new(seed: Address, options: ClusterOptions) -> Self {
         Self {
             topology: Topology::of_one(seed.clone()),
-            informants: Informants::new(seed.clone()),
+            topology_sources: TopologySources::new(seed.clone()),
             seed,
             writers: Writers::default(),
             is_stale: false,
@@ -154,20 +154,20 @@ impl Router {
     }
 
     /// Whom to ask for the topology, in order.
-    pub(crate) fn informants(&self) -> Vec<Address> {
-        self.informants.in_order()
+    pub(crate) fn topology_sources(&self) -> Vec<Address> {
+        self.topology_sources.in_order()
     }
 
     /// Where to subscribe, in order: what is published reaches the owners for certain.
     pub(crate) fn publishers(&self) -> Vec<Address> {
-        let mut others = self.informants();
+        let mut others = self.topology_sources();
         others.retain(|node| !self.nodes().contains(node));
         [self.nodes(), &others].concat()
     }
 
     /// `node` was asked for the topology.
     pub(crate) fn note_asked(&mut self, node: &Address, was_silent: bool) {
-        self.informants.note_asked(node, was_silent);
+        self.topology_sources.note_asked(node, was_silent);
     }
 
     pub(crate) fn has_replicas(&self) -> bool {
@@ -187,7 +187,7 @@ impl Router {
     /// The connection to `node` has ended, or its user was refused on it: another member may be the primary.
     pub(crate) fn suspect(&mut self, node: &Address) {
         self.is_stale = true;
-        self.informants.note_asked(node, false);
+        self.topology_sources.note_asked(node, false);
     }
 
     /// Whether a failure or a refusal has put the topology in doubt.
@@ -201,7 +201,7 @@ impl Router {
         let is_routine = !self.is_stale() && interval.is_some_and(|interval| age >= interval);
         if let Some(owner) = self.topology.nodes().first().filter(|_| is_routine) {
             // A routine refresh asks the first owner, which already has a connection.
-            self.informants.prefer(owner);
+            self.topology_sources.prefer(owner);
         }
         is_routine || self.is_stale()
     }
@@ -215,7 +215,7 @@ impl Router {
         let topology = Topology::read(slots, from)?;
         self.is_primary_new |= self.has_replicas && topology.nodes() != self.nodes();
         self.has_replicas |= topology.has_replicas();
-        self.informants.learn(topology.listed());
+        self.topology_sources.learn(topology.listed());
         self.topology = topology;
         self.writers.learn(scopes, from);
         self.is_stale = false;
@@ -223,8 +223,8 @@ impl Router {
     }
 
     /// Begins to route a command.
-    pub(crate) fn depart<'a>(&self, call: &'a Call) -> Journey<'a> {
-        Journey {
+    pub(crate) fn begin_call<'a>(&self, call: &'a Call) -> RoutedCall<'a> {
+        RoutedCall {
             target: self.target(call, 0),
             call,
             asking: false,
@@ -243,17 +243,17 @@ impl Router {
     }
 
     /// Looks the target up again if the last one failed. After a refresh.
-    pub(crate) fn reroute(&self, journey: &mut Journey<'_>) {
-        if std::mem::take(&mut journey.reroute) {
-            journey.target = self.target(journey.call, journey.failures);
+    pub(crate) fn reroute(&self, routed: &mut RoutedCall<'_>) {
+        if std::mem::take(&mut routed.reroute) {
+            routed.target = self.target(routed.call, routed.failures);
         }
     }
 
     /// Takes up a journey that [may move](Journey::may_move), after a refresh; whether its target has been replaced.
-    pub(crate) fn resume(&self, journey: &mut Journey<'_>) -> bool {
-        journey.has_moved = true;
-        journey.reroute = !self.knows(&journey.target) && !self.is_stale;
-        journey.reroute
+    pub(crate) fn resume(&self, routed: &mut RoutedCall<'_>) -> bool {
+        routed.has_moved = true;
+        routed.reroute = !self.knows(&routed.target) && !self.is_stale;
+        routed.reroute
     }
 
     /// Commands without key go to the first node; if nodes fail, to the next.
@@ -274,84 +274,82 @@ impl Router {
     /// Handles the outcome of an attempt. Returns the final result, or `None` if the command is retried.
     pub(crate) fn arrive(
         &mut self,
-        journey: &mut Journey<'_>,
+        routed: &mut RoutedCall<'_>,
         outcome: Result<Reply, Failure>,
     ) -> Option<KevyResult<Reply>> {
-        journey.asking = false;
+        routed.asking = false;
         let reply = match outcome {
             Ok(reply) => reply,
-            Err(failure) => return self.failed(journey, failure).map(Err),
+            Err(failure) => return self.failed(routed, failure).map(Err),
         };
-        let redirect = redirect(&reply, &journey.target);
-        let goes_on = if journey.is_last || self.writers.may_have_written(journey.call, &reply) {
+        let redirect = redirect(&reply, &routed.target);
+        let goes_on = if routed.is_last || self.writers.may_have_written(routed.call, &reply) {
             self.is_stale |= redirect.is_some();
             false
         } else if let Some(redirect) = redirect {
-            self.follow(journey, redirect)
+            self.follow(routed, redirect)
         } else {
-            self.waits_for_replicas(journey, &reply)
+            self.waits_for_replicas(routed, &reply)
         };
-        if std::mem::take(&mut journey.is_late) {
-            (journey.pause, journey.refresh) = (None, false);
+        if std::mem::take(&mut routed.is_late) {
+            (routed.pause, routed.refresh) = (None, false);
         }
         (!goes_on).then_some(Ok(reply))
     }
 
     /// Whether to retry after `NOREPLICAS`. Only a new primary gets time for its replicas to connect.
-    fn waits_for_replicas(&mut self, journey: &mut Journey<'_>, reply: &Reply) -> bool {
-        if !self.is_primary_new || journey.call.access() == Access::Read {
+    fn waits_for_replicas(&mut self, routed: &mut RoutedCall<'_>, reply: &Reply) -> bool {
+        if !self.is_primary_new || routed.call.access() == Access::Read {
             return false;
         }
-        let may_have_written = !self.writers.is_empty() && script::may_write(journey.call);
-        self.is_primary_new = lacks_replicas(reply) && !may_have_written && self.pause(journey);
+        let may_have_written = !self.writers.is_empty() && script::may_write(routed.call);
+        self.is_primary_new = lacks_replicas(reply) && !may_have_written && self.pause(routed);
         self.is_primary_new
     }
 
     /// Follows a redirect. Returns whether the command is retried.
-    fn follow(&mut self, journey: &mut Journey<'_>, redirect: Redirect) -> bool {
+    fn follow(&mut self, routed: &mut RoutedCall<'_>, redirect: Redirect) -> bool {
         match redirect {
             Redirect::Moved { slot, to } => {
                 // A `MOVED` from a node outside this cluster describes that node's own slots, not ours.
                 let news = self.topology.owner(slot) != Some(&to);
-                if news && self.topology.nodes().contains(&journey.target) {
+                if news && self.topology.nodes().contains(&routed.target) {
                     self.topology.assign(slot, to.clone());
                     self.is_primary_new |= self.has_replicas;
-                    self.informants.learn(std::slice::from_ref(&to));
-                    self.informants.prefer(&journey.target);
-                    journey.refresh = true;
+                    self.topology_sources.learn(std::slice::from_ref(&to));
+                    self.topology_sources.prefer(&routed.target);
+                    routed.refresh = true;
                 }
-                self.send_on(journey, to)
+                self.send_on(routed, to)
             }
             Redirect::Ask { to } => {
-                journey.asking = true;
-                self.send_on(journey, to)
+                routed.asking = true;
+                self.send_on(routed, to)
             }
             Redirect::Misdirected { to } => {
-                self.writers.remember(journey.call, &to);
-                self.send_on(journey, to)
+                self.writers.remember(routed.call, &to);
+                self.send_on(routed, to)
             }
-            Redirect::Quiesced if self.nodes().contains(&journey.target) => {
-                self.look_again(journey)
-            }
+            Redirect::Quiesced if self.nodes().contains(&routed.target) => self.look_again(routed),
             // The writer of a scope says `MISDIRECTED` once it has moved.
-            Redirect::Later | Redirect::Quiesced => self.pause(journey),
-            Redirect::Down => self.look_again(journey),
+            Redirect::Later | Redirect::Quiesced => self.pause(routed),
+            Redirect::Down => self.look_again(routed),
             Redirect::Deposed => {
-                if self.writers.forget(&journey.target) || self.has_replicas {
-                    return self.look_again(journey);
+                if self.writers.forget(&routed.target) || self.has_replicas {
+                    return self.look_again(routed);
                 }
                 // Nobody is known who could be elected, so there is nothing to wait for.
-                journey.may_move = true;
+                routed.may_move = true;
                 false
             }
         }
     }
 
     /// Waits, and asks another node who owns the key then.
-    fn look_again(&mut self, journey: &mut Journey<'_>) -> bool {
-        self.informants.note_asked(&journey.target, false);
-        (journey.refresh, journey.reroute) = (true, true);
-        self.pause(journey)
+    fn look_again(&mut self, routed: &mut RoutedCall<'_>) -> bool {
+        self.topology_sources.note_asked(&routed.target, false);
+        (routed.refresh, routed.reroute) = (true, true);
+        self.pause(routed)
     }
 
     fn backoff(&mut self, count: u32) -> Duration {
@@ -359,45 +357,45 @@ impl Router {
         backoff(count, min, max, &mut self.rng)
     }
 
-    fn send_on(&mut self, journey: &mut Journey<'_>, to: Address) -> bool {
-        journey.target = to;
-        journey.redirects += 1;
-        if journey.redirects > PROMPT_REDIRECTS {
-            journey.pause = Some(self.backoff(journey.redirects - PROMPT_REDIRECTS));
+    fn send_on(&mut self, routed: &mut RoutedCall<'_>, to: Address) -> bool {
+        routed.target = to;
+        routed.redirects += 1;
+        if routed.redirects > PROMPT_REDIRECTS {
+            routed.pause = Some(self.backoff(routed.redirects - PROMPT_REDIRECTS));
         }
-        journey.redirects <= self.options.max_redirects
+        routed.redirects <= self.options.max_redirects
     }
 
-    fn pause(&mut self, journey: &mut Journey<'_>) -> bool {
-        journey.pause = Some(jittered(self.options.pause, &mut self.rng));
-        journey.pauses = journey.pauses.saturating_add(1);
-        journey.pauses <= self.options.max_pauses
+    fn pause(&mut self, routed: &mut RoutedCall<'_>) -> bool {
+        routed.pause = Some(jittered(self.options.pause, &mut self.rng));
+        routed.pauses = routed.pauses.saturating_add(1);
+        routed.pauses <= self.options.max_pauses
     }
 
     /// Handles a connection failure, and returns the error if it is final. A write that may have arrived is never retried.
-    fn failed(&mut self, journey: &mut Journey<'_>, failure: Failure) -> Option<KevyError> {
-        let access = journey.call.access();
+    fn failed(&mut self, routed: &mut RoutedCall<'_>, failure: Failure) -> Option<KevyError> {
+        let access = routed.call.access();
         let is_silent = matches!(failure.error, KevyError::TimedOut);
         if is_silent || failure.error.ends_connection() {
-            self.note_lost(&journey.target, failure.sent, is_silent);
+            self.note_lost(&routed.target, failure.sent, is_silent);
         }
-        journey.failures += 1;
-        if journey.is_last || !failure.is_passing(access) {
-            journey.may_move = is_silent && access == Access::Read;
+        routed.failures += 1;
+        if routed.is_last || !failure.is_passing(access) {
+            routed.may_move = is_silent && access == Access::Read;
             return Some(failure.error);
         }
-        if journey.failures <= self.options.max_failures {
-            journey.pause = Some(self.backoff(journey.failures));
-        } else if !self.waits_for_successor(journey, is_silent) {
+        if routed.failures <= self.options.max_failures {
+            routed.pause = Some(self.backoff(routed.failures));
+        } else if !self.waits_for_successor(routed, is_silent) {
             return Some(failure.error);
         }
-        (journey.refresh, journey.reroute) = (true, true);
+        (routed.refresh, routed.reroute) = (true, true);
         None
     }
 
     /// A connection to `node` has failed or timed out.
     fn note_lost(&mut self, node: &Address, sent: bool, is_silent: bool) {
-        self.informants.note_asked(node, is_silent);
+        self.topology_sources.note_asked(node, is_silent);
         if !sent || is_silent {
             self.is_stale |= self.writers.forget(node);
         }
@@ -411,16 +409,16 @@ impl Router {
     }
 
     /// Whether to keep retrying after `max_failures`. While other members answer, they may be electing a new primary.
-    fn waits_for_successor(&mut self, journey: &mut Journey<'_>, is_silent: bool) -> bool {
+    fn waits_for_successor(&mut self, routed: &mut RoutedCall<'_>, is_silent: bool) -> bool {
         if is_silent {
             // The time lost to the timeout counts towards the limit on pauses.
             let connection = &self.options.connection;
             let limit = self.options.probe_timeout.min(connection.connect_timeout);
             let silence = connection.timeout.map_or(limit, |usual| usual.min(limit));
             let pauses = silence.div_duration_f64(self.options.pause) as u32;
-            journey.pauses = journey.pauses.saturating_add(pauses);
+            routed.pauses = routed.pauses.saturating_add(pauses);
         }
-        self.has_replicas && journey.has_witness && self.pause(journey)
+        self.has_replicas && routed.has_witness && self.pause(routed)
     }
 }
 
@@ -431,7 +429,7 @@ pub(crate) type Outcomes = Vec<Option<Result<Reply, Failure>>>;
 /// Notes that a connection failed while the commands at `positions` were on it: the first of them has the error, and each
 /// write that may have arrived has one, too.
 pub(crate) fn note_failure(
-    journeys: &[Journey<'_>],
+    routed_calls: &[RoutedCall<'_>],
     positions: &[usize],
     failure: Failure,
     outcomes: &mut Outcomes,
@@ -439,7 +437,7 @@ pub(crate) fn note_failure(
     let sent = failure.sent;
     let mut failure = Some(failure);
     for at in positions {
-        let write = journeys[*at].call.access() == Access::Write;
+        let write = routed_calls[*at].call.access() == Access::Write;
         let later = || {
             let error = KevyError::Closed;
             (sent && write).then_some(Failure { error, sent })
@@ -449,12 +447,12 @@ pub(crate) fn note_failure(
 }
 
 /// Groups the positions of a pipeline's commands by target node, in order of first appearance.
-pub(crate) fn by_target(journeys: &[Journey<'_>]) -> Vec<(Address, Vec<usize>)> {
+pub(crate) fn by_target(routed_calls: &[RoutedCall<'_>]) -> Vec<(Address, Vec<usize>)> {
     let mut groups: Vec<(Address, Vec<usize>)> = Vec::new();
     let mut places: BTreeMap<&Address, usize> = BTreeMap::new();
-    for (position, journey) in journeys.iter().enumerate() {
-        let place = *places.entry(&journey.target).or_insert_with(|| {
-            groups.push((journey.target.clone(), Vec::new()));
+    for (position, routed) in routed_calls.iter().enumerate() {
+        let place = *places.entry(&routed.target).or_insert_with(|| {
+            groups.push((routed.target.clone(), Vec::new()));
             groups.len() - 1
         });
         groups[place].1.push(position);

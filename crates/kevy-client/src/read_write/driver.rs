@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::router::{Journey, Router};
+use super::router::{RoutedCall, Router};
 use crate::cluster::writers::scopes_call;
 use crate::link::{Failure, Link, Socket};
 use crate::{Access, Address, Call, KevyError, KevyResult, Options, Reply};
@@ -40,16 +40,16 @@ impl<S: Socket> Driver<S> {
 
     /// Carries a command until it arrives: to any replica with [`Access::Read`], else to the one who writes its key.
     pub(crate) async fn send(&mut self, call: &Call, access: Access) -> KevyResult<Reply> {
-        let mut journey = self.router.depart(call, access);
+        let mut routed = self.router.begin_call(call, access);
         loop {
-            if let Some(pause) = journey.take_pause() {
+            if let Some(pause) = routed.take_pause() {
                 S::sleep(pause).await;
             }
-            let outcome = match self.link(journey.target()).await {
-                Ok(link) => attempt(link, &mut journey).await,
+            let outcome = match self.link(routed.target()).await {
+                Ok(link) => attempt(link, &mut routed).await,
                 Err(error) => Err(Failure::unsent(error)),
             };
-            if let Some(end) = self.router.arrive(&mut journey, outcome) {
+            if let Some(end) = self.router.arrive(&mut routed, outcome) {
                 return end;
             }
         }
@@ -67,17 +67,17 @@ impl<S: Socket> Driver<S> {
 
 async fn attempt<S: Socket>(
     link: &mut Link<S>,
-    journey: &mut Journey<'_>,
+    routed: &mut RoutedCall<'_>,
 ) -> Result<Reply, Failure> {
-    let (call, is_queued) = (journey.call(), link.transaction().multi);
+    let (call, is_queued) = (routed.call(), link.transaction().multi);
     let outcome = link.exchange(&call).await;
     let is_last = match &outcome {
-        _ if !journey.is_writing() => false,
+        _ if !routed.is_writing() => false,
         Ok(reply) if !is_queued => !link.vouches_for(&call, reply).await,
         Ok(_) | Err(_) => is_queued,
     };
     if is_last {
-        journey.make_last();
+        routed.make_last();
     }
     outcome
 }

@@ -1,7 +1,7 @@
 //! Where a command goes among a primary, its replicas, and others that write: the decisions of [`super::ReadWriteClient`] and its
 //! twin, without I/O.
 //!
-//! A host takes a [`Journey`] for a command, waits as it says, carries [`Journey::call`] to its target, and hands the outcome to
+//! A host takes a [`RoutedCall`] for a command, waits as it says, carries [`RoutedCall::call`] to its target, and hands the outcome to
 //! [`Router::arrive`], until that gives the end of it. On the way the client may have questions of its own.
 
 use std::borrow::Cow;
@@ -42,7 +42,7 @@ pub(crate) struct Router {
 
 /// The routing and retry state of one command.
 #[derive(Debug)]
-pub(crate) struct Journey<'a> {
+pub(crate) struct RoutedCall<'a> {
     call: &'a Call,
     target: Address,
     stage: Stage,
@@ -64,7 +64,7 @@ enum Stage {
     Learning,
 }
 
-impl Journey<'_> {
+impl RoutedCall<'_> {
     /// What to send: the command, or a question.
     pub(crate) fn call(&self) -> Cow<'_, Call> {
         match self.stage {
@@ -150,8 +150,8 @@ impl Router {
     /// Begins a command's journey: to any replica with [`Access::Read`], else to the one who writes its key.
     ///
     /// Replicas have what their primary writes, and no more: where others write, too, a read goes to the writer as well.
-    pub(crate) fn depart<'a>(&mut self, call: &'a Call, access: Access) -> Journey<'a> {
-        let mut journey = Journey {
+    pub(crate) fn begin_call<'a>(&mut self, call: &'a Call, access: Access) -> RoutedCall<'a> {
+        let mut routed = RoutedCall {
             call,
             target: self.writer(call).clone(),
             stage: Stage::Writing,
@@ -160,12 +160,12 @@ impl Router {
             is_last: false,
         };
         if access == Access::Read && self.writers.is_empty() {
-            self.read(&mut journey, self.replicas.len());
-        } else if self.silent.as_ref() == Some(&journey.target) {
+            self.read(&mut routed, self.replicas.len());
+        } else if self.silent.as_ref() == Some(&routed.target) {
             self.silent = None;
-            self.turn_away(&mut journey);
+            self.turn_away(&mut routed);
         }
-        journey
+        routed
     }
 
     fn writer(&self, call: &Call) -> &Address {
@@ -175,111 +175,111 @@ impl Router {
     /// Handles the outcome of an attempt. Returns the final result, or `None` if the command is retried.
     pub(crate) fn arrive(
         &mut self,
-        journey: &mut Journey<'_>,
+        routed: &mut RoutedCall<'_>,
         outcome: Result<Reply, Failure>,
     ) -> Option<KevyResult<Reply>> {
-        match (journey.stage, outcome) {
-            (Stage::Writing, outcome) => return self.answered(journey, outcome),
+        match (routed.stage, outcome) {
+            (Stage::Writing, outcome) => return self.answered(routed, outcome),
             (Stage::Reading { .. }, Ok(reply)) if !is_unfit(&reply) => return Some(Ok(reply)),
             // A read is safe to retry on another server.
-            (Stage::Reading { left }, _) => self.read(journey, left),
+            (Stage::Reading { left }, _) => self.read(routed, left),
             (Stage::Searching { replica }, Ok(role)) if leads(&role) => {
                 std::mem::swap(&mut self.primary, &mut self.replicas[replica]);
-                journey.go_to(&self.primary, Stage::Learning);
+                routed.go_to(&self.primary, Stage::Learning);
             }
-            (Stage::Searching { replica }, _) => self.search(journey, replica + 1),
+            (Stage::Searching { replica }, _) => self.search(routed, replica + 1),
             (Stage::Learning, scopes) => {
                 if let Ok(scopes) = scopes {
                     self.learn_scopes(scopes);
                 }
-                journey.go_to(self.writer(journey.call), Stage::Writing);
+                routed.go_to(self.writer(routed.call), Stage::Writing);
             }
         }
         None
     }
 
     /// Goes to the replica whose turn it is, if there are any `left` to ask, or to the primary.
-    fn read(&mut self, journey: &mut Journey<'_>, left: usize) {
+    fn read(&mut self, routed: &mut RoutedCall<'_>, left: usize) {
         if let Some(left) = left.checked_sub(1) {
             self.turn = (self.turn + 1) % self.replicas.len();
-            journey.go_to(&self.replicas[self.turn], Stage::Reading { left });
+            routed.go_to(&self.replicas[self.turn], Stage::Reading { left });
         } else {
-            journey.go_to(&self.primary, Stage::Writing);
+            routed.go_to(&self.primary, Stage::Writing);
         }
     }
 
     /// Handles the outcome of the command on the server that was assumed to be its writer.
     fn answered(
         &mut self,
-        journey: &mut Journey<'_>,
+        routed: &mut RoutedCall<'_>,
         outcome: Result<Reply, Failure>,
     ) -> Option<KevyResult<Reply>> {
-        journey.attempts += 1;
+        routed.attempts += 1;
         let goes_on = match &outcome {
-            Ok(reply) if journey.is_last || self.writers.may_have_written(journey.call, reply) => {
+            Ok(reply) if routed.is_last || self.writers.may_have_written(routed.call, reply) => {
                 false
             }
-            Ok(reply) => redirect(reply, &journey.target)
-                .is_some_and(|redirect| self.follow(journey, redirect)),
-            Err(failure) => self.failed(journey, failure),
+            Ok(reply) => redirect(reply, &routed.target)
+                .is_some_and(|redirect| self.follow(routed, redirect)),
+            Err(failure) => self.failed(routed, failure),
         };
-        if goes_on && !journey.is_last && journey.attempts < MAX_ATTEMPTS {
+        if goes_on && !routed.is_last && routed.attempts < MAX_ATTEMPTS {
             return None;
         }
         Some(outcome.map_err(|failure| failure.error))
     }
 
     /// Follows a redirect. Returns whether the command is retried.
-    fn follow(&mut self, journey: &mut Journey<'_>, redirect: Redirect) -> bool {
+    fn follow(&mut self, routed: &mut RoutedCall<'_>, redirect: Redirect) -> bool {
         match redirect {
             Redirect::Misdirected { to } => {
-                self.writers.remember(journey.call, &to);
-                journey.target = to;
+                self.writers.remember(routed.call, &to);
+                routed.target = to;
             }
-            Redirect::Later | Redirect::Quiesced => self.pause(journey),
-            Redirect::Deposed => self.turn_away(journey),
+            Redirect::Later | Redirect::Quiesced => self.pause(routed),
+            Redirect::Deposed => self.turn_away(routed),
             Redirect::Moved { .. } | Redirect::Ask { .. } | Redirect::Down => return false,
         }
         true
     }
 
     /// Handles a connection failure, and returns whether to retry. A write that may have run is not sent again.
-    fn failed(&mut self, journey: &mut Journey<'_>, failure: &Failure) -> bool {
-        let goes_on = failure.is_passing(journey.call.access());
+    fn failed(&mut self, routed: &mut RoutedCall<'_>, failure: &Failure) -> bool {
+        let goes_on = failure.is_passing(routed.call.access());
         if goes_on && failure.sent {
             // The connection was closed, but the server may still be up, so it is tried again.
-            self.pause(journey);
+            self.pause(routed);
         } else if goes_on {
-            self.turn_away(journey);
+            self.turn_away(routed);
         } else if matches!(failure.error, KevyError::TimedOut) {
-            self.silent = Some(journey.target.clone());
+            self.silent = Some(routed.target.clone());
         }
         goes_on
     }
 
-    fn pause(&mut self, journey: &mut Journey<'_>) {
-        journey.pause = Some(backoff(journey.attempts, MIN_WAIT, MAX_WAIT, &mut self.rng));
+    fn pause(&mut self, routed: &mut RoutedCall<'_>) {
+        routed.pause = Some(backoff(routed.attempts, MIN_WAIT, MAX_WAIT, &mut self.rng));
     }
 
     /// Looks for another writer, because the target refuses writes or is unreachable. The primary is asked, or the
     /// replicas if the target was the primary.
-    fn turn_away(&mut self, journey: &mut Journey<'_>) {
-        self.writers.forget(&journey.target);
-        if journey.target == self.primary {
-            self.search(journey, 0);
+    fn turn_away(&mut self, routed: &mut RoutedCall<'_>) {
+        self.writers.forget(&routed.target);
+        if routed.target == self.primary {
+            self.search(routed, 0);
         } else {
-            self.pause(journey);
-            journey.go_to(&self.primary, Stage::Learning);
+            self.pause(routed);
+            routed.go_to(&self.primary, Stage::Learning);
         }
     }
 
     /// Asks the replica of this index, or, after the last one, waits and tries the primary again.
-    fn search(&mut self, journey: &mut Journey<'_>, replica: usize) {
+    fn search(&mut self, routed: &mut RoutedCall<'_>, replica: usize) {
         if let Some(address) = self.replicas.get(replica) {
-            journey.go_to(address, Stage::Searching { replica });
+            routed.go_to(address, Stage::Searching { replica });
         } else {
-            self.pause(journey);
-            journey.go_to(&self.primary, Stage::Writing);
+            self.pause(routed);
+            routed.go_to(&self.primary, Stage::Writing);
         }
     }
 }

@@ -93,7 +93,7 @@ impl Draft {
         let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);
         self.settings.launch.has_include_flag = flags().next().is_some();
         if file.is_some() {
-            self.said.has_redis_defaults = true;
+            self.deferred.has_redis_defaults = true;
             for (name, value) in REDIS_DEFAULTS {
                 self.set_by_name(name, value, Origin::Default);
             }

@@ -26,7 +26,7 @@ const IGNORED: &str = include_str!("ignored.txt");
 pub const INCLUDE: &str = "include";
 /// Directives that promise protection. So does every `tls-*`.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
-/// The names of the files that a first start loads, in the order of [`Said::files`].
+/// The names of the files that a first start loads, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
 /// The rules of the default user when nothing is restricted. Redis's `CONFIG REWRITE` writes such a line.
 const OPEN_RULES: [&str; 10] = [
@@ -44,7 +44,7 @@ const OPEN_RULES: [&str; 10] = [
 
 /// Directives under Redis's names that can be checked only after all inputs are read.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct DeferredDirectives {
     /// The file is a `redis.conf`, so Redis's defaults apply.
     has_redis_defaults: bool,
     /// The last `appendonly` under that name, and where it stands.
@@ -109,7 +109,7 @@ impl Draft {
         if let Some(row) = row_named(name) {
             self.set_as(row, name, &row.in_own_units(value, name), origin.clone());
             if row.name == "appendonly" {
-                self.said.appendonly = Some((self.settings.persistence.aof, origin));
+                self.deferred.appendonly = Some((self.settings.persistence.aof, origin));
             }
             return;
         }
@@ -119,8 +119,8 @@ impl Draft {
         let is = |word: &str| value.eq_ignore_ascii_case(word);
         match name {
             "replicaof" | "slaveof" => self.follow(value, origin),
-            "protected-mode" if is("yes") => self.said.protected_mode = Some(origin),
-            "protected-mode" if is("no") => self.said.protected_mode = None,
+            "protected-mode" if is("yes") => self.deferred.protected_mode = Some(origin),
+            "protected-mode" if is("no") => self.deferred.protected_mode = None,
             "protected-mode" => {
                 let problem = format!("protected-mode cannot be {}", quoted(value));
                 self.fault(origin, problem, "give yes or no");
@@ -162,10 +162,10 @@ impl Draft {
             );
             return self.fault(origin, format!("unknown directive {}", plain(name)), advice);
         };
-        if !self.said.ignored.contains(&name) {
-            self.said.ignored.push(name);
+        if !self.deferred.ignored.contains(&name) {
+            self.deferred.ignored.push(name);
         }
-        self.said.first_ignored.get_or_insert(origin);
+        self.deferred.first_ignored.get_or_insert(origin);
     }
 
     fn name_file(&mut self, at: usize, value: &str, origin: Origin) {
@@ -173,7 +173,7 @@ impl Draft {
             let problem = format!("{} cannot be {}", FILE_NAMES[at], quoted(value));
             return self.fault(origin, problem, "give the name of a file in dir");
         }
-        self.said.files[at] = Some(value.into());
+        self.deferred.files[at] = Some(value.into());
     }
 
     /// `replicaof host port`, with the port of the primary's clients.
@@ -203,10 +203,10 @@ impl Draft {
 
     /// Applies the Redis directives that depend on each other, once all inputs are read.
     pub(super) fn settle_redis_names(&mut self) {
-        let said = std::mem::take(&mut self.said);
-        self.choose_redis_files(&said);
+        let deferred = std::mem::take(&mut self.deferred);
+        self.choose_redis_files(&deferred);
         // `--no-aof` or `KEVY_AOF` may have overridden `appendonly`.
-        if let Some((false, origin)) = said.appendonly
+        if let Some((false, origin)) = deferred.appendonly
             && self.origin_of(&["appendonly"]) == origin
             && !self.settings.persistence.save.is_empty()
             && (self.settings.replication.role != ReplicationRole::Standalone
@@ -231,38 +231,38 @@ impl Draft {
                 "set appendonly no to keep it in memory only, or appendonly yes to silence this warning",
             );
         }
-        match said.protected_mode {
+        match deferred.protected_mode {
             Some(origin) if self.settings.reachable_from_outside() => self.fault(
                 origin,
                 "protected-mode admits only local clients, and kevy would admit all that reach the addresses of bind".into(),
                 "bind loopback addresses only, or set protected-mode no",
             ),
-            None if said.has_redis_defaults && self.origin_of(&["bind"]) == Origin::Default => {
+            None if deferred.has_redis_defaults && self.origin_of(&["bind"]) == Origin::Default => {
                 self.set_by_name("bind", "* -::*", Origin::Default);
             }
             Some(_) | None => {}
         }
-        if let Some(origin) = said.first_ignored {
+        if let Some(origin) = deferred.first_ignored {
             let problem = format!(
                 "from here on, directives that kevy does not have are ignored: {}",
-                said.ignored.join(", ")
+                deferred.ignored.join(", ")
             );
             self.warn(origin, problem, "remove them to silence this warning");
         }
     }
 
-    fn choose_redis_files(&mut self, said: &Said) {
-        if let [.., Some(name)] = &said.files {
+    fn choose_redis_files(&mut self, deferred: &DeferredDirectives) {
+        if let [.., Some(name)] = &deferred.files {
             self.settings.persistence.dbfilename.clone_from(name);
         }
         let files = &mut self.settings.persistence.redis_files;
-        for (file, named) in files.iter_mut().zip(&said.files) {
+        for (file, named) in files.iter_mut().zip(&deferred.files) {
             if let Some(named) = named {
                 file.clone_from(named);
             }
         }
         // Redis would not read an append-only file, which may be long out of date.
-        if let Some((false, _)) = said.appendonly {
+        if let Some((false, _)) = deferred.appendonly {
             files.drain(..FILE_NAMES.len() - 1);
         }
     }

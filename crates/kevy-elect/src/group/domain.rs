@@ -10,8 +10,8 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use kevy_proto::domain::{
-    Ballot, Copy, InSync, Position, Regions, Resignation, RoleName, Shape, Status, Stem, Successor,
-    Wishes,
+    Ballot, Copy, InSync, Position, Preferences, Regions, Resignation, RoleName, Shape, Status,
+    Stem, Successor,
 };
 use kevy_proto::election::{NodeId, Vote};
 use kevy_proto::lease::Lease;
@@ -44,7 +44,7 @@ pub struct Domain {
     /// The last term for which a refusal was reported.
     pub(super) refused_in: u64,
     /// The state that the last urgent heartbeat announced.
-    announced: Option<(RoleName, bool, Resignation, Wishes)>,
+    announced: Option<(RoleName, bool, Resignation, Preferences)>,
     events: VecDeque<Event>,
 }
 
@@ -79,7 +79,7 @@ pub struct Local {
     /// A position that survives a power loss.
     pub synced: Option<Position>,
     /// The host's preferences for the election.
-    pub wishes: Wishes,
+    pub preferences: Preferences,
     /// This member must not stand for election, not even as a successor.
     pub is_withdrawn: bool,
     /// The term whose lease some thread of the host may still rely on. Nobody hears of its resignation until that has ended.
@@ -164,7 +164,7 @@ impl Domain {
             local: Local {
                 copies: Regions::uniform(stem, Copy::default()),
                 synced: None,
-                wishes: Wishes::default(),
+                preferences: Preferences::default(),
                 is_withdrawn: false,
                 lease_in_use: None,
             },
@@ -357,7 +357,7 @@ impl Domain {
             self.announced_role(peers),
             self.is_free(peers),
             self.announced_resignation(),
-            self.local.wishes,
+            self.local.preferences,
         ));
         core::mem::replace(&mut self.announced, news) != news
     }
@@ -410,13 +410,13 @@ impl Domain {
             is_free: is_current && self.is_free(peers),
             resignation: self.announced_resignation(),
             copies: self.local.copies.clone(),
-            wishes: Wishes {
+            preferences: Preferences {
                 priority: self
                     .local
-                    .wishes
+                    .preferences
                     .priority
                     .filter(|_| self.may_stand(peers) && !self.is_isolated(peers)),
-                ..self.local.wishes
+                ..self.local.preferences
             },
         }
     }

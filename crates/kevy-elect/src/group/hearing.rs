@@ -188,7 +188,7 @@ impl Domain {
         if is_open && self.goal.is_none() {
             self.goal = status.copies.outer().position.zip(sent_after);
         }
-        is_new || (status.wishes.invited.is_some() && !peers.has_in_sync_sets())
+        is_new || (status.preferences.invited.is_some() && !peers.has_in_sync_sets())
     }
 
     /// The lease counts from when the round was sent. Counting from now would let a late answer extend it beyond the promise.

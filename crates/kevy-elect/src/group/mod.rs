@@ -30,7 +30,7 @@ pub use peers::Peers;
 use crate::{Mutation, Timing};
 use alloc::vec::Vec;
 use kevy_proto::domain::{
-    Ballot, Heartbeat, Regions, RoleName, Shape, Status, Stem, Wishes, enclosing,
+    Ballot, Heartbeat, Preferences, Regions, RoleName, Shape, Status, Stem, enclosing,
 };
 use kevy_proto::election::NodeId;
 use kevy_proto::lease::{Contact, Quorum};
@@ -108,8 +108,8 @@ impl Group {
 
     /// Sets whether this member's disk is failing. Such a member does not stand for election, and
     /// nobody waits for it.
-    pub fn set_sick(&mut self, is_sick: bool) {
-        if core::mem::replace(&mut self.peers.is_sick, is_sick) != is_sick {
+    pub fn set_unhealthy(&mut self, is_unhealthy: bool) {
+        if core::mem::replace(&mut self.peers.is_unhealthy, is_unhealthy) != is_unhealthy {
             self.peers.notify_all();
         }
     }
@@ -253,9 +253,9 @@ fn translate(theirs: &[Status], stems: &[Stem], index: usize) -> Option<Status> 
         is_free: false,
         resignation: outer.resignation,
         copies: Regions::inherit(theirs.iter().map(|status| &status.copies), stems, index)?,
-        wishes: Wishes {
+        preferences: Preferences {
             priority: None,
-            ..outer.wishes
+            ..outer.preferences
         },
     })
 }

@@ -20,7 +20,7 @@ pub struct Peers {
     all: Vec<Peer>,
     pub(super) heartbeats: Heartbeats,
     pub(super) quorum: Quorum,
-    pub(super) is_sick: bool,
+    pub(super) is_unhealthy: bool,
     /// The last reading of the clock.
     pub(super) now: Instant,
 }
@@ -33,7 +33,7 @@ struct Peer {
     stream_port: Option<u16>,
     /// The term in which it is the primary of a group without scopes.
     primary_term: Option<u64>,
-    is_sick: bool,
+    is_unhealthy: bool,
     is_heartbeat_due: bool,
 }
 
@@ -44,7 +44,7 @@ impl Hash for Peers {
             &self.all,
             &self.heartbeats,
             self.quorum,
-            self.is_sick,
+            self.is_unhealthy,
             self.now,
         )
             .hash(state);
@@ -68,14 +68,14 @@ impl Peers {
             round: None,
             stream_port: None,
             primary_term: None,
-            is_sick: false,
+            is_unhealthy: false,
             is_heartbeat_due: false,
         };
         Self {
             all: vec![peer; count],
             heartbeats,
             quorum: Quorum::of_table(config.own, count),
-            is_sick: false,
+            is_unhealthy: false,
             now,
             config: Arc::new(config),
         }
@@ -126,17 +126,17 @@ impl Peers {
     }
 
     /// Whether a member has said that its disk is failing.
-    pub fn is_sick(&self, index: usize) -> bool {
+    pub fn is_unhealthy(&self, index: usize) -> bool {
         if index == self.own() {
-            self.is_sick
+            self.is_unhealthy
         } else {
-            self.all[index].is_sick
+            self.all[index].is_unhealthy
         }
     }
 
     /// Whether a member is neither down nor sick.
     pub fn is_healthy(&self, index: usize) -> bool {
-        !self.is_down(index) && !self.is_sick(index)
+        !self.is_down(index) && !self.is_unhealthy(index)
     }
 
     /// Whether heartbeats have lately passed in both directions.
@@ -195,11 +195,11 @@ impl Peers {
         // A member that has just started should not wait a round for its first echo.
         peer.is_heartbeat_due |=
             peer.round.replace(heartbeat.round).is_none() || heartbeat.echo.is_none();
-        (peer.stream_port, peer.is_sick) = (heartbeat.stream_port, heartbeat.is_sick);
+        (peer.stream_port, peer.is_unhealthy) = (heartbeat.stream_port, heartbeat.is_unhealthy);
         let status = heartbeat.stream_port.and(heartbeat.domains.first());
         peer.primary_term = status
-            .filter(|of| of.role == RoleName::Writer)
-            .map(|of| of.ballot.term);
+            .filter(|status| status.role == RoleName::Writer)
+            .map(|status| status.ballot.term);
         self.heartbeats.acknowledge(from, heartbeat.echo?)
     }
 
@@ -244,7 +244,7 @@ impl Peers {
             table: 0,
             round: self.heartbeats.rounds().last(),
             echo: self.all[to].round,
-            is_sick: self.is_sick,
+            is_unhealthy: self.is_unhealthy,
             stream_port: self.config.stream_port,
             domains: Vec::new(),
         };

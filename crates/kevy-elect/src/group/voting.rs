@@ -77,7 +77,9 @@ impl Domain {
     pub(super) fn may_stand(&self, peers: &Peers) -> bool {
         let counts = self.ballot.is_trusted || peers.has_in_sync_sets();
         counts
-            && !(self.local.is_withdrawn || peers.is_sick || matches!(self.role, Role::Recovering))
+            && !(self.local.is_withdrawn
+                || peers.is_unhealthy
+                || matches!(self.role, Role::Recovering))
     }
 
     /// The member that the last writer has named, until the election for the following term is over.
@@ -117,7 +119,7 @@ impl Domain {
         // In a new group, a member that first hears of a later term would have to distrust its copy.
         let is_forming =
             self.term() == 0 && statuses().any(|(_, status)| status.role == RoleName::Recovering);
-        self.local.wishes.priority.is_some()
+        self.local.preferences.priority.is_some()
             && !is_forming
             && peers.quorum().is_met(would_vote.map(|(index, _)| index))
             && self.obstacle(peers).is_none()
@@ -138,14 +140,14 @@ impl Domain {
             Some(_) | None => Duration::ZERO,
         };
         let own = (
-            self.local.wishes.priority?,
+            self.local.preferences.priority?,
             Reverse(self.local.copies.outer().position),
             peers.own(),
         );
         let rivals = peers.others().filter_map(|index| {
             let status = self.status_of(peers, index)?;
             Some((
-                status.wishes.priority?,
+                status.preferences.priority?,
                 Reverse(status.copies.outer().position),
                 index,
             ))

@@ -14,7 +14,7 @@ fn run(groups: &mut [Group], now: &mut Instant, deaf: &[usize]) -> Vec<(usize, u
         for index in 0..groups.len() {
             groups[index].advance(0, *now);
             let (domain, peers) = groups[index].domain_mut(0);
-            domain.local_mut().wishes.priority = Some(0);
+            domain.local_mut().preferences.priority = Some(0);
             if let Some(ballot) = domain.unsaved().cloned() {
                 domain.handle_stored(ballot);
             }

@@ -90,7 +90,7 @@ impl Members {
 
     fn serve(&mut self, member: usize, index: usize) {
         let (domain, peers) = self.groups[member].domain_mut(index);
-        domain.local_mut().wishes.priority = (member == index).then_some(0);
+        domain.local_mut().preferences.priority = (member == index).then_some(0);
         if let Duty::Fetch(fetch) = domain.duty() {
             let Fetch {
                 from,

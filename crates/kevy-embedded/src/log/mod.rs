@@ -54,7 +54,7 @@ pub(crate) struct Log {
     pub(crate) turnstile: Turnstile,
     /// Requests that load the function libraries that a server has logged. Snapshots carry them along.
     libraries: Vec<RequestBuffer>,
-    departure: Option<opening::Departure>,
+    divergence: Option<opening::Divergence>,
     /// Calls wait until what they have written or read is durable.
     pub(crate) is_always: bool,
 
@@ -216,9 +216,9 @@ impl Log {
     }
 
     /// Whether the disk is full, failing or hung. A log that is in use does not hold the caller up.
-    pub(crate) fn poll_sickness(&self) -> bool {
+    pub(crate) fn poll_unhealthy(&self) -> bool {
         let (now, state) = (self.clock.monotonic(), self.state.try_lock());
-        state.is_ok_and(|mut state| state.journal.poll_sickness(now))
+        state.is_ok_and(|mut state| state.journal.poll_unhealthy(now))
     }
 
     /// What did not become durable before the end, if anything.

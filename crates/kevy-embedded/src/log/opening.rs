@@ -85,7 +85,7 @@ pub(crate) fn open(
     let mut journal = Journal::resume(files, policy(config.appendfsync), &loader, now.monotonic);
     drain(&mut disk, &mut journal, clock)?;
     journal.settle_earlier_runs(now.monotonic, time_of_frame(now));
-    let departure = leave_group(&mut journal, &loader, now);
+    let divergence = leave_group(&mut journal, &loader, now);
     let log = Log {
         directory: directory.to_owned(),
         clock,
@@ -103,7 +103,7 @@ pub(crate) fn open(
         published: Published::default(),
         turnstile: Turnstile::default(),
         libraries,
-        departure,
+        divergence,
         is_always: config.appendfsync == crate::AppendFsync::Always,
         is_stopping: AtomicBool::new(false),
 
@@ -125,13 +125,13 @@ fn unusable(fault: DirectoryFault) -> KevyError {
 
 /// The point at which this store forked from the history of a server's group.
 #[derive(Debug)]
-pub(super) struct Departure {
+pub(super) struct Divergence {
     position: Position,
     /// The end of the log at that time.
     log_end: u64,
 }
 
-impl Departure {
+impl Divergence {
     /// The position for a snapshot that begins now. Nobody follows this branch, so it only says whether anything was written.
     pub(super) fn position(&self, journal: &Journal) -> Position {
         let mut position = self.position.clone();
@@ -142,7 +142,7 @@ impl Departure {
 }
 
 /// Forks the history if the directory belonged to a group member, so that this store's writes do not pass for the primary's.
-fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Departure> {
+fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Divergence> {
     let mut position = loader.replicated()?.clone();
     position.forget_idle_runs();
     let (branch, epoch) = position.history.next_unelected(random().into());
@@ -152,7 +152,7 @@ fn leave_group(journal: &mut Journal, loader: &Loader, now: Now) -> Option<Depar
     position.history.fork(branch, epoch, position.offset);
     journal.append_position(now.monotonic, time_of_frame(now), &position);
     let log_end = journal.end();
-    Some(Departure { position, log_end })
+    Some(Divergence { position, log_end })
 }
 
 /// Cuts a torn tail, and syncs the rest: the process may have died before what was read was durable.

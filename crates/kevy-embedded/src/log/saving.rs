@@ -168,8 +168,8 @@ impl Saver {
         }
         (self.left, self.keys) = ((0..shards.len()).collect(), 0);
         let state = &mut *log.lock();
-        let departure = log.departure.as_ref();
-        let position = departure.map(|departure| departure.position(&state.journal));
+        let divergence = log.divergence.as_ref();
+        let position = divergence.map(|divergence| divergence.position(&state.journal));
         state.journal.begin_snapshot(position.as_ref());
         state
             .journal

@@ -3,7 +3,7 @@
 use super::saving::{Saver, Saving, WALK_PAUSE};
 use super::{Log, time_of_frame};
 use crate::core::Core;
-use kevy_log::JournalNews;
+use kevy_log::JournalEvent;
 use kevy_log::fs::FileDisk;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -80,9 +80,9 @@ impl Worker<'_> {
         let news = state.journal.handle_done(operation.task, result, now);
         self.log.publish(&state.journal);
         match news {
-            JournalNews::Nothing | JournalNews::Synced | JournalNews::Opened => {}
-            JournalNews::SnapshotAdopted => state.snapshots.end(None),
-            JournalNews::SnapshotFailed(fault) => {
+            JournalEvent::Nothing | JournalEvent::Synced | JournalEvent::Opened => {}
+            JournalEvent::SnapshotAdopted => state.snapshots.end(None),
+            JournalEvent::SnapshotFailed(fault) => {
                 tracing::error!("Writing a snapshot failed: {fault}");
                 state.snapshots.end(Some(fault.to_string()));
             }

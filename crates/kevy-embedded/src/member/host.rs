@@ -25,7 +25,7 @@ const LISTENER: Token = Token(usize::MAX - 2);
 /// How much of each connection a turn reads.
 const READ_BYTES: usize = 256 * 1024;
 /// How long the end waits for followers to take what was written, and then for successors.
-const END_PATIENCE: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the log is looked at while a follower waits for a sync.
 const SYNC_POLL: Duration = Duration::from_millis(1);
 
@@ -73,11 +73,11 @@ impl Host {
             let now = core.clock.monotonic();
             if member.is_stopping.load(Ordering::SeqCst) {
                 let began = *ending_since.get_or_insert(now);
-                let is_behind = machine.is_follower_behind() && now < began + END_PATIENCE;
+                let is_behind = machine.is_follower_behind() && now < began + END_TIMEOUT;
                 if !is_behind {
                     machine.resign(now);
                     if !machine.awaits_successor()
-                        || *resigns_since.get_or_insert(now) + END_PATIENCE <= now
+                        || *resigns_since.get_or_insert(now) + END_TIMEOUT <= now
                     {
                         break;
                     }
@@ -119,7 +119,7 @@ impl Host {
             .into_iter()
             .for_each(|scope| machine.handle_first_write(scope, now()));
         let may_write = core.log.as_ref().is_none_or(|log| log.takes_more());
-        machine.set_sick(core.log.as_ref().is_some_and(|log| log.poll_sickness()));
+        machine.set_unhealthy(core.log.as_ref().is_some_and(|log| log.poll_unhealthy()));
         let can_work = !machine.has_work(may_write) || work(machine, core, may_write);
         let is_durable = |awaited: u64| core.log.as_ref().is_none_or(|log| log.synced() >= awaited);
         for (kind, number, _) in self

@@ -39,7 +39,7 @@ pub(crate) struct Member {
     feeds: Arc<Feeds>,
     policy: Policy,
     machine: Mutex<Machine>,
-    standing: RwLock<Standing>,
+    view_state: RwLock<ViewState>,
     requests: Mutex<Requests>,
     /// Signalled under `requests` when the view changes, followers acknowledge, or a move ends.
     changed: Condvar,
@@ -50,7 +50,7 @@ pub(crate) struct Member {
 }
 
 #[derive(Debug)]
-struct Standing {
+struct ViewState {
     view: Option<View>,
     /// How often each scope's lease was lost. A write during which this changes is not confirmed.
     losses: Vec<u64>,
@@ -132,7 +132,7 @@ impl Member {
         let machine = Machine::new(shared, (settings, policy), recovered, random(), now);
         Ok(Self {
             machine: Mutex::new(machine),
-            standing: RwLock::new(Standing {
+            view_state: RwLock::new(ViewState {
                 view: None,
                 losses: vec![0; router.table().len()],
             }),
@@ -175,18 +175,23 @@ impl Member {
     }
 
     fn publish(&self, view: View) {
-        let mut standing = self
-            .standing
+        let mut view_state = self
+            .view_state
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         for (scope, _) in self.router.table().iter() {
-            standing.losses[scope.index()] += u64::from(!view.is_leased(scope));
+            view_state.losses[scope.index()] += u64::from(!view.is_leased(scope));
         }
-        standing.view = Some(view);
+        view_state.view = Some(view);
     }
 
-    fn look<T>(&self, look: impl FnOnce(&Standing) -> T) -> T {
-        look(&self.standing.read().unwrap_or_else(PoisonError::into_inner))
+    fn look<T>(&self, look: impl FnOnce(&ViewState) -> T) -> T {
+        look(
+            &self
+                .view_state
+                .read()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
     /// Checks a command, under the locks of its keys, and adds the scopes that it writes to `writes`.
@@ -198,15 +203,18 @@ impl Member {
         writes: &mut Writes,
     ) -> KevyResult<()> {
         let unavailable = |text: &str| KevyError::Unavailable(text.to_owned());
-        let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
-        let view = standing
+        let view_state = self
+            .view_state
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        let view = view_state
             .view
             .as_ref()
             .ok_or_else(|| unavailable("LOADING this member is starting"))?;
         let touched = match self.router.check(view, command, args, now) {
             Ok(touched) => touched,
             Err(refusal) => {
-                drop(standing);
+                drop(view_state);
                 return Err(self.error_of(refusal));
             }
         };
@@ -216,7 +224,7 @@ impl Member {
                 return Err(unavailable("NOREPLICAS Not enough good replicas to write."));
             }
             if writes.0.iter().all(|(known, _)| *known != scope) {
-                writes.0.push((scope, standing.losses[scope.index()]));
+                writes.0.push((scope, view_state.losses[scope.index()]));
             }
         }
         Ok(())
@@ -265,7 +273,7 @@ impl Member {
     /// Waits until enough followers have `writes`, and looks whether this member still holds their leases.
     pub(crate) fn confirm(&self, core: &Core, writes: &Writes) -> KevyResult<()> {
         let is_leased = || {
-            self.look(|Standing { view, losses }| {
+            self.look(|ViewState { view, losses }| {
                 let now = core.clock.monotonic();
                 writes.0.iter().all(|(scope, before)| {
                     let holds = view
@@ -279,7 +287,7 @@ impl Member {
         if wanted > 0 && !writes.0.is_empty() {
             let written = self
                 .feeds
-                .ends(|scope| writes.0.iter().any(|(of, _)| *of == scope));
+                .ends(|scope| writes.0.iter().any(|(written, _)| *written == scope));
             let is_replicated = || self.feeds.is_replicated(&written, wanted);
             drop(self.wait_until(core, MAX_LAG, |_| is_replicated() || !is_leased()));
             if !is_replicated() {

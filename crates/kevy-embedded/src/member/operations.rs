@@ -4,7 +4,7 @@ use super::Member;
 use crate::core::lock;
 use crate::{KevyError, KevyResult, Store};
 use kevy_proto::election::NodeId;
-use kevy_scope::{Answer, Posture};
+use kevy_scope::{Answer, ScopeRole};
 use std::time::Duration;
 
 impl Store {
@@ -27,20 +27,21 @@ impl Store {
         let Some(scope) = member.router.table().lookup(key) else {
             return Ok(false);
         };
-        let stance = || {
-            member.look(|standing| {
-                let view = standing.view.as_ref()?;
+        let scope_view = || {
+            member.look(|view_state| {
+                let view = view_state.view.as_ref()?;
                 Some((
                     view.answer(scope, core.clock.monotonic()),
-                    view.posture(scope),
+                    view.scope_role(scope),
                 ))
             })
         };
         let is_open = || {
-            stance().is_some_and(|(answer, _)| answer == Answer::Here)
+            scope_view().is_some_and(|(answer, _)| answer == Answer::Here)
                 && member.feeds.good_followers(scope) >= member.policy.min_replicas
         };
-        let is_taken_over = || stance().is_some_and(|(_, posture)| posture == Posture::FirstWrite);
+        let is_taken_over =
+            || scope_view().is_some_and(|(_, scope_role)| scope_role == ScopeRole::FirstWrite);
         let began = std::time::Instant::now();
         drop(member.wait_until(core, timeout, |_| is_open() || is_taken_over()));
         if is_taken_over() {
@@ -83,8 +84,8 @@ impl Store {
         let begun =
             lock(&member.machine).begin_move(prefix.as_bytes(), &own, &to, core.clock.monotonic());
         member.wake();
-        let mut requests = member.wait_until(core, Duration::MAX, |of| {
-            begun.is_err() || of.move_result.is_some()
+        let mut requests = member.wait_until(core, Duration::MAX, |state| {
+            begun.is_err() || state.move_result.is_some()
         });
         requests.is_moving = false;
         begun.map_err(KevyError::Command)?;

@@ -86,7 +86,9 @@ impl<'a> Follower<'a> {
     fn deliver_publications(&mut self) {
         let shown = self.sink.applied_in_branch();
         let is_shown = |branch, after: &[u64]| {
-            shown.is_some_and(|(of, at)| of == branch && after.iter().all(|wanted| at >= *wanted))
+            shown.is_some_and(|(shown_branch, at)| {
+                shown_branch == branch && after.iter().all(|wanted| at >= *wanted)
+            })
         };
         while let Some(publications) = self.sink.poll_publications(is_shown) {
             for one in publications.iter().filter(|one| !one.sharded) {

@@ -97,8 +97,9 @@ impl Host<'_> {
         self.probes.exchange(finder, &self.poll, now.monotonic);
         finder.advance(&mut follower.sink, now.monotonic);
         if finder.take_changed_members().is_some() {
-            lock(&self.replica.state).info.group_id =
-                finder.group().map(|of| of.group().to_string());
+            lock(&self.replica.state).info.group_id = finder
+                .group()
+                .map(|addressee| addressee.group().to_string());
         }
         if !self.probes.take_effects(finder, &self.poll) {
             return Ok(());

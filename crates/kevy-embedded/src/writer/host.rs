@@ -24,7 +24,7 @@ const FIRST_LINK: usize = 2;
 /// How much is asked of the machine, or read, at a time.
 const ROOM_BYTES: usize = 64 * 1024;
 /// How long the end waits for replicas to take what was written, and then for them to close.
-const END_PATIENCE: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long accepting pauses after a failure, such as a lack of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -137,7 +137,7 @@ impl Host {
                 stream.source.handle_timeout(now);
             }
             if stream.is_stopping && self.ends_at.is_none() {
-                self.ends_at = Some(now + END_PATIENCE);
+                self.ends_at = Some(now + END_TIMEOUT);
                 self.listener = None;
             }
         }

@@ -278,17 +278,18 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
         let staged = cx.keyspace.take_staged(key, (to, key));
         if staged.is_some() || cx.keyspace.rename_by_name() == RenameByName::Never {
             cx.effects
-                .labelled(key, "move_from", |of| of.emit(&[b"DEL", key]));
+                .labelled(key, "move_from", |effects| effects.emit(&[b"DEL", key]));
             let first = cx.effects.len();
             match staged {
                 Some(staged) => staged.emit_rename(entry.entry(), cx.effects),
                 None => entry.emit_effects(cx.effects),
             }
             cx.effects
-                .in_database(to, |of| of.label(first, key, "move_to"));
+                .in_database(to, |effects| effects.label(first, key, "move_to"));
         } else {
             // The destination gets an effect of its own, because consumers of effects look for the changed key at argument 1.
-            cx.effects.in_database(to, |of| of.emit(&[b"DEL", key]));
+            cx.effects
+                .in_database(to, |effects| effects.emit(&[b"DEL", key]));
             cx.effects.emit(&[b"MOVE", key, args.at(2)]);
         }
         cx.keyspace.put_as_changed(entry);
@@ -298,7 +299,7 @@ fn move_to_database(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorRep
             (to, EventClasses::GENERIC, "move_to"),
         ] {
             cx.keyspace
-                .in_database(database, |of| of.note_event(class, event, key));
+                .in_database(database, |keyspace| keyspace.note_event(class, event, key));
         }
     }
     cx.reply.integer(i64::from(is_movable));

@@ -284,7 +284,9 @@ fn flushdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn swapdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let errors = ["ERR invalid first DB index", "ERR invalid second DB index"];
     for (text, error) in args.skip(1).iter().zip(errors) {
-        let index = integer(text).ok().and_then(|of| i32::try_from(of).ok());
+        let index = integer(text)
+            .ok()
+            .and_then(|number| i32::try_from(number).ok());
         index.ok_or(ErrorReply::text(error))?;
     }
     let index = |at| database_below(args.at(at), cx.keyspace.database_count());
@@ -298,7 +300,11 @@ fn swapdb(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 fn scoped(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let scoped = Scoped::parse(args).ok_or(ErrorReply::Syntax)?;
-    let spared = &ForeignKeys::new(scoped.rules().map(|(of, is_spared)| (of.into(), is_spared)));
+    let spared = &ForeignKeys::new(
+        scoped
+            .rules()
+            .map(|(prefix, is_spared)| (prefix.into(), is_spared)),
+    );
     let (request, selected) = (scoped.request(), cx.keyspace.database());
     let index = |at| database_below(request.at(at), MAX_DATABASES);
     match (request.at(0), request.len()) {

@@ -381,7 +381,9 @@ impl Keyspace {
         self.tracker.is_saved = true;
         for (database, key) in self.keys_where(|_, _| true) {
             let access = Access::Frequency(FIRST_COUNT);
-            self.in_database(database, |of| of.restore_access(&key, access, now));
+            self.in_database(database, |keyspace| {
+                keyspace.restore_access(&key, access, now)
+            });
         }
     }
 }

@@ -39,7 +39,9 @@ impl Keyspace {
         let mut head = Effects::on();
         let entries = self.cancel_incoming_stagings(&mut head);
         for database in self.databases() {
-            self.in_database(database, |of| of.begin_database_snapshot(extras));
+            self.in_database(database, |keyspace| {
+                keyspace.begin_database_snapshot(extras)
+            });
         }
         self.capture = Some(Box::new(Capture {
             entries,
@@ -56,9 +58,9 @@ impl Keyspace {
     /// How many bytes a snapshot has written ahead of its walk that [`Keyspace::advance_snapshot`] has not handed out.
     #[doc(hidden)]
     pub fn snapshot_backlog_bytes(&self) -> usize {
-        let snapshots = self.others.iter().map(|(_, of)| &of.snapshot);
+        let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
-        snapshots.map(|of| of.backlog_bytes()).sum()
+        snapshots.map(|snapshot| snapshot.backlog_bytes()).sum()
     }
 
     /// Gives a snapshot up.
@@ -84,7 +86,9 @@ impl Keyspace {
         effects.set_database(0);
         effects.append(&mut capture.head);
         let aside = self.others.iter_mut().chain(&mut capture.flushed);
-        let snapshots = aside.map(|of| &mut of.snapshot).chain([&mut self.snapshot]);
+        let snapshots = aside
+            .map(|flushed| &mut flushed.snapshot)
+            .chain([&mut self.snapshot]);
         for snapshot in snapshots.flatten() {
             snapshot.hand_out(effects);
         }
@@ -122,16 +126,18 @@ impl Keyspace {
         }
         self.database_to_write()
             .map_or(SnapshotProgress::Complete(0), |database| {
-                self.in_database(database, |of| of.advance_database_snapshot(count, effects))
+                self.in_database(database, |keyspace| {
+                    keyspace.advance_database_snapshot(count, effects)
+                })
             })
     }
 
     /// The first database that is not written to its end.
     fn database_to_write(&self) -> Option<u32> {
         let mut others = self.others.iter();
-        let other = others.find(|(_, of)| of.snapshot.is_some());
+        let other = others.find(|(_, database)| database.snapshot.is_some());
         let selected = self.snapshot.as_ref().map(|_| self.database);
-        selected.into_iter().chain(other.map(|of| of.0)).min()
+        selected.into_iter().chain(other.map(|found| found.0)).min()
     }
 
     /// Removes all keys of the selected database. A snapshot keeps them: were it given up, a small database that is flushed often
@@ -169,6 +175,6 @@ impl Keyspace {
         }
         self.abandon_snapshot();
         self.count_shares();
-        self.tracker.tiny.iter_mut().for_each(|of| of.forget());
+        self.tracker.tiny.iter_mut().for_each(|tiny| tiny.forget());
     }
 }

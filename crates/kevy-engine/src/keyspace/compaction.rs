@@ -45,8 +45,9 @@ impl Keyspace {
         mover: &mut Mover<'_>,
         selects: &mut dyn FnMut(&Entry) -> bool,
     ) -> bool {
-        let is_done = self.in_database(pass.database, |of| {
-            of.relocate_entries(pass, mover, selects) && of.relocate_deadlines(pass, mover)
+        let is_done = self.in_database(pass.database, |keyspace| {
+            keyspace.relocate_entries(pass, mover, selects)
+                && keyspace.relocate_deadlines(pass, mover)
         });
         pass.moved_bytes += mover.moved_bytes() as u64;
         pass.step_counts = mover.counts();

@@ -117,17 +117,21 @@ impl Others {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, &Database)> {
-        self.by_number.iter().map(|(number, of)| (*number, &**of))
+        self.by_number
+            .iter()
+            .map(|(number, database)| (*number, &**database))
     }
 
     /// Iterates over the databases, for changes that do not affect the cached totals.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
-        self.by_number.values_mut().map(|of| &mut **of)
+        self.by_number.values_mut().map(|database| &mut **database)
     }
 
     /// As [`Others::iter_mut`], for one of them.
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Database> {
-        self.by_number.get_mut(&number).map(|of| &mut **of)
+        self.by_number
+            .get_mut(&number)
+            .map(|database| &mut **database)
     }
 
     pub(super) fn pop(&mut self) -> Option<(u32, Box<Database>)> {
@@ -221,7 +225,7 @@ impl Keyspace {
                     .others
                     .by_number
                     .get(&database)
-                    .map_or(&self.part_deadlines, |of| &of.part_deadlines)
+                    .map_or(&self.part_deadlines, |database| &database.part_deadlines)
                     .len()
                     .saturating_sub(deadlines.hidden_with_part_deadlines(table)),
             });
@@ -239,7 +243,10 @@ impl Keyspace {
         if database == self.database {
             return Some(&self.table);
         }
-        self.others.by_number.get(&database).map(|of| &of.table)
+        self.others
+            .by_number
+            .get(&database)
+            .map(|database| &database.table)
     }
 
     /// The database and key of each entry that `selects` accepts.
@@ -256,7 +263,7 @@ impl Keyspace {
     pub(super) fn tables(&self) -> impl Iterator<Item = (u32, &SegmentedTable<Entry>, &Deadlines)> {
         let aside = |range: core::ops::Range<u32>| {
             let databases = self.others.by_number.range(range);
-            databases.map(|(number, of)| (*number, &of.table, &of.deadlines))
+            databases.map(|(number, database)| (*number, &database.table, &database.deadlines))
         };
         aside(0..self.database)
             .chain([(self.database, &self.table, &self.deadlines)])

@@ -108,8 +108,13 @@ struct Backlog {
 impl Keyspace {
     /// Whether a field of some hash has a deadline, which RDB version 10 cannot hold.
     pub fn has_field_deadlines(&self) -> bool {
-        let aside = self.others.iter().map(|(_, of)| &of.part_deadlines);
-        aside.chain([&self.part_deadlines]).any(|of| of.len() > 0)
+        let aside = self
+            .others
+            .iter()
+            .map(|(_, database)| &database.part_deadlines);
+        aside
+            .chain([&self.part_deadlines])
+            .any(|deadlines| deadlines.len() > 0)
     }
 
     /// Begins a dump of all keys as they are now.
@@ -168,11 +173,18 @@ impl Keyspace {
     fn walked_table(&mut self, table: Table) -> Option<&mut SegmentedTable<Entry>> {
         match table {
             Table::Database(database) if database == self.database => Some(&mut self.table),
-            Table::Database(database) => self.others.get_mut(database).map(|of| &mut of.table),
+            Table::Database(database) => self
+                .others
+                .get_mut(database)
+                .map(|database| &mut database.table),
             Table::Flushed(flush) => {
-                let of_snapshot = self.capture.iter_mut().flat_map(|of| &mut of.flushed);
+                let of_snapshot = self
+                    .capture
+                    .iter_mut()
+                    .flat_map(|capture| &mut capture.flushed);
                 let mut all = self.flushed.kept.iter_mut().chain(of_snapshot);
-                all.find(|of| of.flush == flush).map(|of| &mut of.table)
+                all.find(|flushed| flushed.flush == flush)
+                    .map(|flushed| &mut flushed.table)
             }
         }
     }
@@ -327,7 +339,10 @@ impl Backlog {
         if self.is_expired(entry) {
             return;
         }
-        let known = self.records.iter().position(|of| of.database() == database);
+        let known = self
+            .records
+            .iter()
+            .position(|records| records.database() == database);
         let at = known.unwrap_or_else(|| {
             self.records.push(Records::new(database));
             self.records.len() - 1

@@ -16,8 +16,12 @@ impl Keyspace {
             tiny.fit_history(keys);
         }
         let goal = (self.used_bytes() as u64).saturating_sub(bytes);
-        let selected = victims.keys.iter().filter(|of| of.0 == self.database);
-        self.table.prefetch_removals(selected.map(|of| of.1));
+        let selected = victims
+            .keys
+            .iter()
+            .filter(|victim| victim.0 == self.database);
+        self.table
+            .prefetch_removals(selected.map(|victim| victim.1));
         self.in_database(self.database, |keyspace| {
             for &(database, hash) in &victims.keys {
                 keyspace.select(database);
@@ -50,7 +54,9 @@ impl Keyspace {
             tiny.remember(hash, entry.clock());
         }
         self.stats.evicted += 1;
-        effects.in_database(self.database, |of| of.emit(&[b"DEL", entry.key()]));
+        effects.in_database(self.database, |effects| {
+            effects.emit(&[b"DEL", entry.key()])
+        });
         self.note_event(EventClasses::EVICTED, "evicted", entry.key());
         self.discard(entry);
         true
@@ -310,7 +316,9 @@ mod tests {
     #[test]
     fn a_small_idle_database_is_evicted_before_a_large_busy_one() {
         let mut keyspace = Keyspace::new(7);
-        keyspace.in_database(3, |of| fill(of, "unused", 4_000, Expiry::Never, 1));
+        keyspace.in_database(3, |keyspace| {
+            fill(keyspace, "unused", 4_000, Expiry::Never, 1)
+        });
         fill(&mut keyspace, "busy", 10_000, Expiry::Never, 8);
         let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");
         assert_eq!(left, 10_000);

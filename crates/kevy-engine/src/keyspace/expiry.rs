@@ -94,9 +94,12 @@ impl Deadlines {
 
     /// The average time to live over `all`; 0 if there is no deadline.
     pub(super) fn average_ttl_ms<'a>(all: impl IntoIterator<Item = &'a Self>, now: Now) -> i64 {
-        let add = |(sum, count), of: &Self| {
-            let shown_sum = of.sum - of.hidden as i128 * i128::from(HIDDEN_AT.0);
-            (sum + shown_sum, count + (of.len() - of.hidden) as i128)
+        let add = |(sum, count), deadlines: &Self| {
+            let shown_sum = deadlines.sum - deadlines.hidden as i128 * i128::from(HIDDEN_AT.0);
+            (
+                sum + shown_sum,
+                count + (deadlines.len() - deadlines.hidden) as i128,
+            )
         };
         let (sum, count): (i128, i128) = all.into_iter().fold((0, 0), add);
         let average = sum.checked_div(count).map(|at| at - i128::from(now.unix.0));
@@ -142,13 +145,17 @@ impl Keyspace {
         if self.others.is_empty() {
             return self.expire_selected(now, budget, effects);
         }
-        let due = self.all_deadlines().filter(|(_, of)| of.due(now).is_some());
+        let due = self
+            .all_deadlines()
+            .filter(|(_, deadlines)| deadlines.due(now).is_some());
         let mut due: Vec<u32> = due.map(|(database, _)| database).collect();
         due.dedup();
         let share = (budget / due.len().max(1)).max(1);
         let mut has_more = due.len() > budget;
         for database in due.into_iter().take(budget) {
-            has_more |= self.in_database(database, |of| of.expire_selected(now, share, effects));
+            has_more |= self.in_database(database, |keyspace| {
+                keyspace.expire_selected(now, share, effects)
+            });
         }
         has_more
     }
@@ -156,7 +163,8 @@ impl Keyspace {
     /// The deadlines of keys and of hash fields, with their databases.
     fn all_deadlines(&self) -> impl Iterator<Item = (u32, &Deadlines)> {
         let others = self.others.iter();
-        let others = others.map(|(number, of)| (number, [&of.deadlines, &of.part_deadlines]));
+        let others = others
+            .map(|(number, database)| (number, [&database.deadlines, &database.part_deadlines]));
         let all = others.chain([(self.database, [&self.deadlines, &self.part_deadlines])]);
         all.flat_map(|(number, both)| both.map(|deadlines| (number, deadlines)))
     }
@@ -181,7 +189,9 @@ impl Keyspace {
         if !self.expires_actively() {
             return None;
         }
-        let firsts = self.all_deadlines().filter_map(|(_, of)| of.order.first());
+        let firsts = self
+            .all_deadlines()
+            .filter_map(|(_, deadlines)| deadlines.order.first());
         Some(UnixMillis(firsts.min()?.deadline_ms()))
     }
 
@@ -193,12 +203,12 @@ impl Keyspace {
     /// How many keys hold a value that is still being transferred. [`Keyspace::len`] includes them, but clients do not see them.
     #[doc(hidden)]
     pub fn hidden_len(&self) -> usize {
-        self.tables().map(|(.., of)| of.hidden).sum()
+        self.tables().map(|(.., deadlines)| deadlines.hidden).sum()
     }
 
     /// The average time to live of the keys that have a deadline, in milliseconds; 0 if there are none.
     pub fn average_ttl_ms(&self, now: Now) -> i64 {
-        Deadlines::average_ttl_ms(self.tables().map(|(.., of)| of), now)
+        Deadlines::average_ttl_ms(self.tables().map(|(.., deadlines)| deadlines), now)
     }
 
     /// Switches active expiry (`DEBUG SET-ACTIVE-EXPIRE`); lazy expiry goes on.
@@ -234,7 +244,9 @@ impl Keyspace {
     pub(super) fn expire_at(&mut self, hash: u64, place: Place, effects: &mut Effects) {
         if let Some(entry) = self.unlink(hash, place) {
             self.stats.expired += 1;
-            effects.in_database(self.database, |of| of.emit(&[b"DEL", entry.key()]));
+            effects.in_database(self.database, |effects| {
+                effects.emit(&[b"DEL", entry.key()])
+            });
             self.note_event(EventClasses::EXPIRED, "expired", entry.key());
             self.discard(entry);
         }

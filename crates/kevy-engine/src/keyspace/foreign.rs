@@ -28,7 +28,10 @@ impl ForeignKeys {
 
     /// The prefixes, and the empty one. Every key is treated as the longest of these that it begins with.
     pub(super) fn stems(&self) -> impl Iterator<Item = &[u8]> {
-        self.prefixes.iter().map(|of| &of.0[..]).chain([&b""[..]])
+        self.prefixes
+            .iter()
+            .map(|rule| &rule.0[..])
+            .chain([&b""[..]])
     }
 
     pub(super) fn prefix_count(&self) -> usize {
@@ -38,11 +41,13 @@ impl ForeignKeys {
     /// The number of the key's prefix, or the number of prefixes.
     pub(super) fn position(&self, key: &[u8]) -> usize {
         let others = self.prefixes.iter();
-        others.take_while(|(of, _)| !key.starts_with(of)).count()
+        others
+            .take_while(|(prefix, _)| !key.starts_with(prefix))
+            .count()
     }
 
     pub(super) fn is_foreign_at(&self, position: usize) -> bool {
-        self.prefixes.get(position).is_some_and(|of| of.1)
+        self.prefixes.get(position).is_some_and(|rule| rule.1)
     }
 }
 
@@ -51,8 +56,8 @@ impl Keyspace {
     pub fn set_foreign_keys(&mut self, foreign: ForeignKeys) {
         self.settle_shares(0);
         let former = core::mem::replace(&mut self.foreign, foreign).prefixes;
-        let prefixes = self.foreign.prefixes.iter().map(|of| &of.0);
-        if prefixes.eq(former.iter().map(|of| &of.0)) {
+        let prefixes = self.foreign.prefixes.iter().map(|rule| &rule.0);
+        if prefixes.eq(former.iter().map(|rule| &rule.0)) {
             self.add_up_foreign_shares();
         } else {
             self.count_shares();
@@ -117,7 +122,7 @@ impl Keyspace {
         effects: &mut Effects,
     ) {
         let is_of_pair = |database| database == one || database == other;
-        let keys = self.keys_where(|database, of| is_of_pair(database) && selects(of.key()));
+        let keys = self.keys_where(|database, key| is_of_pair(database) && selects(key.key()));
         let mut moved = Vec::with_capacity(keys.len());
         for (database, key) in keys {
             let to = if database == one { other } else { one };

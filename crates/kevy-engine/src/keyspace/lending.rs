@@ -50,7 +50,7 @@ impl Keyspace {
 
     /// Takes out what a key of another keyspace holds now.
     pub fn give_back(&mut self, key: &[u8]) -> Returned {
-        let at = self.borrowed.iter().position(|of| *of.key == *key);
+        let at = self.borrowed.iter().position(|loan| *loan.key == *key);
         Returned {
             removed: at.and_then(|at| self.borrowed.swap_remove(at).removed),
             held: self.take(key),
@@ -70,7 +70,8 @@ impl Keyspace {
     /// Keeps a removed entry that its owner needs, and gives any other back.
     pub(super) fn keep_for_lender(&mut self, entry: Entry) -> Option<Entry> {
         let mut borrowed = self.borrowed.iter_mut();
-        let Some(of) = borrowed.find(|of| of.removed.is_none() && *of.key == *entry.key()) else {
+        let Some(of) = borrowed.find(|loan| loan.removed.is_none() && *loan.key == *entry.key())
+        else {
             return Some(entry);
         };
         of.removed = Some(entry);

@@ -366,7 +366,9 @@ impl Keyspace {
     /// An estimate of the memory that the keys take.
     pub fn used_bytes(&self) -> usize {
         let history = self.tracker.tiny.as_ref();
-        self.used_bytes + self.others.used_bytes() + history.map_or(0, |of| of.memory_bytes())
+        self.used_bytes
+            + self.others.used_bytes()
+            + history.map_or(0, |history| history.memory_bytes())
     }
 
     /// Which part of a larger keyspace this is.

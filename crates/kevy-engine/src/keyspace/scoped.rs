@@ -45,7 +45,7 @@ impl Keyspace {
         let is_flushed = |database| only.is_none_or(|only| only == database);
         let selects = |key: &[u8]| !spared.contains(key);
         if self.emits_each_key(spared, effects) {
-            for (database, key) in self.keys_where(|at, of| is_flushed(at) && selects(of.key())) {
+            for (database, key) in self.keys_where(|at, key| is_flushed(at) && selects(key.key())) {
                 self.in_database(database, |keyspace| keyspace.delete(&key));
                 effects.in_database(database, |effects| effects.emit(&[b"DEL", &key]));
             }
@@ -98,7 +98,10 @@ impl Keyspace {
             return self.swap_keys(pair, selects, effects);
         }
         self.cancel_stagings_of_swapped(pair, selects);
-        if !pair.iter().any(|of| self.holds_spared(spared, *of)) {
+        if !pair
+            .iter()
+            .any(|database| self.holds_spared(spared, *database))
+        {
             self.exchange_databases(pair[0], pair[1]);
         } else if self.may_hold(spared, false) {
             self.in_database(pair[0], |keyspace| keyspace.move_unspared(spared, pair));
@@ -148,7 +151,9 @@ impl Keyspace {
     }
 
     fn len_of(&self, databases: &[u32]) -> usize {
-        let tables = databases.iter().filter_map(|of| self.table_of(*of));
+        let tables = databases
+            .iter()
+            .filter_map(|database| self.table_of(*database));
         tables.map(SegmentedTable::len).sum()
     }
 }

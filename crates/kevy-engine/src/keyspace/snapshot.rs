@@ -228,9 +228,9 @@ impl Keyspace {
 
     /// Whether a snapshot has begun to write a value in pieces, and not ended.
     pub fn is_snapshot_in_pieces(&self) -> bool {
-        let snapshots = self.others.iter().map(|(_, of)| &of.snapshot);
+        let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
-        let mut unfinished = snapshots.flat_map(|of| of.unfinished.values());
+        let mut unfinished = snapshots.flat_map(|snapshot| snapshot.unfinished.values());
         unfinished.any(|rest| matches!(rest, Rest::Pieces(_)))
     }
 

@@ -160,7 +160,9 @@ impl Keyspace {
         staging: &Staging,
         effects: &mut Effects,
     ) -> TransferProgress {
-        let Some(mut outgoing) = self.take_outgoing(|of| Arc::ptr_eq(&of.key, &staging.0)) else {
+        let Some(mut outgoing) =
+            self.take_outgoing(|outgoing| Arc::ptr_eq(&outgoing.key, &staging.0))
+        else {
             return TransferProgress::Lost;
         };
         self.select(outgoing.database);
@@ -213,11 +215,14 @@ impl Keyspace {
         };
         let (database, request) = split_effect(effect);
         let outgoing = stagings.outgoing.iter_mut();
-        for outgoing in outgoing.filter(|of| of.is_from(database, key)) {
+        for outgoing in outgoing.filter(|outgoing| outgoing.is_from(database, key)) {
             outgoing.keep_change(request, piece_bytes);
         }
         // The staging key was renamed or deleted.
-        for incoming in stagings.incoming.extract_if(.., |of| *of.key.name == *key) {
+        for incoming in stagings
+            .incoming
+            .extract_if(.., |incoming| *incoming.key.name == *key)
+        {
             incoming.key.cancel();
         }
         self.forget_ended_stagings();
@@ -225,16 +230,19 @@ impl Keyspace {
 
     /// Cancels the stagings into this keyspace whose staging key `selects` accepts, and emits the removal of those keys.
     pub fn cancel_stagings(&mut self, selects: impl Fn(&[u8]) -> bool, effects: &mut Effects) {
-        let incoming = self.stagings.iter().flat_map(|of| &of.incoming);
-        let incoming = incoming.filter(|of| selects(&of.key.name));
-        incoming.for_each(|of| of.key.cancel());
+        let incoming = self.stagings.iter().flat_map(|stagings| &stagings.incoming);
+        let incoming = incoming.filter(|incoming| selects(&incoming.key.name));
+        incoming.for_each(|incoming| incoming.key.cancel());
         self.remove_cancelled_stagings(effects);
     }
 
     /// Emits the removal of staging keys that are of no more use.
     pub fn remove_cancelled_stagings(&mut self, effects: &mut Effects) {
         if let Some(stagings) = &mut self.stagings {
-            for incoming in stagings.incoming.extract_if(.., |of| !of.key.is_valid()) {
+            for incoming in stagings
+                .incoming
+                .extract_if(.., |incoming| !incoming.key.is_valid())
+            {
                 effects.in_database(incoming.database, |effects| {
                     effects.emit_unnoticed(&[b"DEL", &incoming.key.name]);
                 });
@@ -253,12 +261,12 @@ impl Keyspace {
             stagings
                 .incoming
                 .iter_mut()
-                .for_each(|of| of.is_awaited = true);
+                .for_each(|incoming| incoming.is_awaited = true);
         }
         stagings
             .incoming
             .iter()
-            .any(|of| of.is_awaited && of.key.is_valid())
+            .any(|incoming| incoming.is_awaited && incoming.key.is_valid())
     }
 
     /// Cancels incoming stagings when a snapshot begins, since it replaces the log that has their pieces. Their keys go
@@ -279,24 +287,27 @@ impl Keyspace {
     /// Cancels all stagings, because all keys were removed or replaced.
     pub(super) fn cancel_all_stagings(&mut self) {
         if let Some(stagings) = self.stagings.take() {
-            stagings.incoming.iter().for_each(|of| of.key.cancel());
+            stagings
+                .incoming
+                .iter()
+                .for_each(|incoming| incoming.key.cancel());
         }
     }
 
     /// Whether the log has a staging key in another database than the selected one.
     pub(super) fn is_staging_elsewhere(&self) -> bool {
-        let mut incoming = self.stagings.iter().flat_map(|of| &of.incoming);
-        incoming.any(|of| of.database != self.database)
+        let mut incoming = self.stagings.iter().flat_map(|stagings| &stagings.incoming);
+        incoming.any(|incoming| incoming.database != self.database)
     }
 
     /// Cancels the stagings affected by a flush, which selects keys by database and name.
     pub(super) fn cancel_stagings_of_flushed(&mut self, is_flushed: impl Fn(u32, &[u8]) -> bool) {
         self.cancel_stagings_from(&is_flushed);
         if let Some(stagings) = &mut self.stagings {
-            let flushed = stagings
-                .incoming
-                .extract_if(.., |of| is_flushed(of.database, &of.key.name));
-            flushed.for_each(|of| of.key.cancel());
+            let flushed = stagings.incoming.extract_if(.., |incoming| {
+                is_flushed(incoming.database, &incoming.key.name)
+            });
+            flushed.for_each(|incoming| incoming.key.cancel());
         }
     }
 
@@ -307,7 +318,11 @@ impl Keyspace {
         selects: impl Fn(&[u8]) -> bool,
     ) {
         self.cancel_stagings_from(|database, key| pair.contains(&database) && selects(key));
-        for incoming in self.stagings.iter_mut().flat_map(|of| &mut of.incoming) {
+        for incoming in self
+            .stagings
+            .iter_mut()
+            .flat_map(|stagings| &mut stagings.incoming)
+        {
             if pair.contains(&incoming.database) && selects(&incoming.key.name) {
                 incoming.key.cancel();
                 incoming.database = pair[usize::from(incoming.database == pair[0])];
@@ -316,17 +331,19 @@ impl Keyspace {
     }
 
     fn cancel_stagings_from(&mut self, is_gone: impl Fn(u32, &[u8]) -> bool) {
-        let outgoing = self.stagings.iter().flat_map(|of| &of.outgoing);
-        let outgoing = outgoing.filter(|of| is_gone(of.database, &of.from));
-        outgoing.for_each(|of| of.key.cancel());
+        let outgoing = self.stagings.iter().flat_map(|stagings| &stagings.outgoing);
+        let outgoing = outgoing.filter(|outgoing| is_gone(outgoing.database, &outgoing.from));
+        outgoing.for_each(|outgoing| outgoing.key.cancel());
         self.forget_ended_stagings();
     }
 
     /// Takes the staging with which `from` can become `to`, a database and a key, if there is one.
     pub(crate) fn take_staged(&mut self, from: &[u8], to: (u32, &[u8])) -> Option<Outgoing> {
         let database = self.database;
-        self.take_outgoing(|of| {
-            of.is_copied && of.is_from(database, from) && (of.key.database, &*of.to) == to
+        self.take_outgoing(|outgoing| {
+            outgoing.is_copied
+                && outgoing.is_from(database, from)
+                && (outgoing.key.database, &*outgoing.to) == to
         })
     }
 
@@ -334,7 +351,7 @@ impl Keyspace {
         let outgoing = &mut self.stagings.as_mut()?.outgoing;
         let at = outgoing
             .iter()
-            .position(|of| of.key.is_valid() && is_wanted(of))?;
+            .position(|outgoing| outgoing.key.is_valid() && is_wanted(outgoing))?;
         Some(outgoing.swap_remove(at))
     }
 
@@ -342,7 +359,10 @@ impl Keyspace {
         let Some(mut stagings) = self.stagings.take() else {
             return;
         };
-        for outgoing in stagings.outgoing.extract_if(.., |of| !of.key.is_valid()) {
+        for outgoing in stagings
+            .outgoing
+            .extract_if(.., |outgoing| !outgoing.key.is_valid())
+        {
             self.in_database(outgoing.database, |keyspace| {
                 if let Some(entry) = keyspace.held_mut(&outgoing.from) {
                     outgoing.transfer.abandon(entry);

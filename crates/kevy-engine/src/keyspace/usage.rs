@@ -134,7 +134,9 @@ impl Keyspace {
     pub(super) fn attribute_to_only_prefix(&mut self) -> bool {
         self.settle_shares(0);
         self.shares.as_mut().is_none_or(|shares| {
-            let mut used = (0..).zip(&shares.by_prefix).filter(|(_, of)| of.keys > 0);
+            let mut used = (0..)
+                .zip(&shares.by_prefix)
+                .filter(|(_, usage)| usage.keys > 0);
             shares.changing = used.next().map_or(0, |(at, _)| at);
             used.next().is_none()
         })
@@ -145,7 +147,7 @@ impl Keyspace {
         self.settle_shares(0);
         let has_keys = |stem| {
             let shares = self.shares.as_ref();
-            shares.is_none_or(|of| of.by_prefix[self.foreign.position(stem)].keys > 0)
+            shares.is_none_or(|shares| shares.by_prefix[self.foreign.position(stem)].keys > 0)
         };
         let mut stems = keys.stems().chain(self.foreign.stems());
         stems.any(|stem| keys.contains(stem) == is_among && has_keys(stem))
@@ -171,7 +173,7 @@ impl Keyspace {
         if let Some(shares) = &mut self.shares {
             let all = shares.by_prefix.iter().enumerate();
             let foreign = all.filter(|(at, _)| self.foreign.is_foreign_at(*at));
-            shares.foreign = foreign.fold(Usage::default(), |sum, (_, of)| sum.plus(*of));
+            shares.foreign = foreign.fold(Usage::default(), |sum, (_, usage)| sum.plus(*usage));
         }
     }
 
@@ -187,7 +189,7 @@ impl Keyspace {
             Box::new(Shares {
                 by_prefix,
                 foreign: Usage::default(),
-                exempt_bytes: self.shares.as_ref().map_or(0, |of| of.exempt_bytes),
+                exempt_bytes: self.shares.as_ref().map_or(0, |shares| shares.exempt_bytes),
                 changing: count,
                 before: self.total_usage(),
             })
@@ -231,7 +233,7 @@ mod tests {
         for step in 0..4_000 {
             let mut pick = |bound: usize| rng.below(bound as u64) as usize;
             if step % 100 == 50 {
-                let prefixes = ["a", "ab", "b"].map(|of| (of.into(), pick(2) == 0));
+                let prefixes = ["a", "ab", "b"].map(|prefix| (prefix.into(), pick(2) == 0));
                 keyspace.set_foreign_keys(ForeignKeys::new(prefixes));
             }
             let mut request = RequestBuffer::new();

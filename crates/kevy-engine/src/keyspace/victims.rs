@@ -262,13 +262,14 @@ impl Sample<'_> {
         self.select(count - 1, near);
         self.candidates[..count].sort_unstable_by_key(Candidate::order);
         let victims = &self.candidates[..count];
-        let entry = |of: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
-            let table = self.keyspace.table_of(of.database)?;
-            Some((table, table.get(of.place)?))
+        let entry = |candidate: &Candidate| -> Option<(&SegmentedTable<Entry>, &Entry)> {
+            let table = self.keyspace.table_of(candidate.database)?;
+            Some((table, table.get(candidate.place)?))
         };
         (victims.iter().filter_map(entry)).for_each(|(_, entry)| entry.prefetch_key());
-        let name =
-            |of: &Candidate| entry(of).map(|(table, entry)| (of.database, table.hash(entry.key())));
+        let name = |candidate: &Candidate| {
+            entry(candidate).map(|(table, entry)| (candidate.database, table.hash(entry.key())))
+        };
         Some(Victims {
             keys: victims.iter().filter_map(name).collect(),
             policy: self.policy,

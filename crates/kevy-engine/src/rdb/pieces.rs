@@ -108,7 +108,10 @@ impl Pieces {
     /// Appends the elements that `effects` add.
     fn put_elements(&self, out: &mut Vec<u8>) -> Option<()> {
         let (effects, mut deadlines) = (&self.effects, BTreeMap::new());
-        for effect in effects.iter().filter(|of| of.at(0) == b"HPEXPIREAT") {
+        for effect in effects
+            .iter()
+            .filter(|effect| effect.at(0) == b"HPEXPIREAT")
+        {
             deadlines.insert(effect.at(5), crate::number::parse_i64(effect.at(2))?);
         }
         for effect in effects.iter() {
@@ -116,7 +119,10 @@ impl Pieces {
             let pairs = pairs.map(|at| (effect.at(at), effect.at(at + 1)));
             match effect.at(0) {
                 b"APPEND" => out.extend_from_slice(effect.at(2)),
-                b"RPUSH" | b"SADD" => effect.skip(2).iter().for_each(|of| put_string(out, of)),
+                b"RPUSH" | b"SADD" => effect
+                    .skip(2)
+                    .iter()
+                    .for_each(|member| put_string(out, member)),
                 b"ZADD" => {
                     for (score, member) in pairs {
                         put_string(out, member);

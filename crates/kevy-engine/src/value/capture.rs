@@ -139,7 +139,7 @@ impl<T: CaptureState> Capture<T> {
     }
 
     pub(super) fn get(&mut self, reader: &Reader) -> Option<&mut T> {
-        let found = self.states().iter_mut().find(|(of, _)| reader.is(of));
+        let found = self.states().iter_mut().find(|(owner, _)| reader.is(owner));
         found.map(|(_, state)| state)
     }
 
@@ -179,7 +179,7 @@ impl<T: CaptureState> AnyCapture for Capture<T> {
     }
 
     fn end(&mut self, reader: &Reader) {
-        self.retain(|of| !reader.is(of));
+        self.retain(|owner| !reader.is(owner));
     }
 }
 

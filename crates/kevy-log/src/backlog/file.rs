@@ -28,11 +28,19 @@ impl Index {
         let is_before = |point: &&SeekPoint| point.position < snapshot.position;
         let (first, _) = self.segment_at(self.points.front().filter(is_before)?.position)?;
         let kept = first.number..=snapshot.number;
-        let segments = self.segments.iter().filter(|of| kept.contains(&of.number));
+        let segments = self
+            .segments
+            .iter()
+            .filter(|segment| kept.contains(&segment.number));
         let points = self.points.iter().filter(is_before);
         let mut text = format!("{TITLE}\n{state}\n");
-        text.extend(segments.map(|of| format!("segment {} position {}\n", of.number, of.start)));
-        text.extend(points.map(|of| format!("entry {} position {}\n", of.offset, of.position)));
+        text.extend(
+            segments
+                .map(|segment| format!("segment {} position {}\n", segment.number, segment.start)),
+        );
+        text.extend(
+            points.map(|point| format!("entry {} position {}\n", point.offset, point.position)),
+        );
         Some(sealed(text))
     }
 

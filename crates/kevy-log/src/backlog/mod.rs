@@ -70,7 +70,12 @@ impl Index {
     /// The log says that the state is at `position`.
     pub(crate) fn note_position(&mut self, position: &Position) {
         // An offset and the branch that wrote that entry identify a state, and with it all entries before.
-        let identity = |of: &Position| Some((of.offset, of.history.branch_of_entry(of.offset)?.id));
+        let identity = |position: &Position| {
+            Some((
+                position.offset,
+                position.history.branch_of_entry(position.offset)?.id,
+            ))
+        };
         let counted = self.state.as_ref().and_then(identity);
         if counted.is_none() || counted != identity(position) {
             self.points.clear();
@@ -129,13 +134,19 @@ impl Index {
 
     /// Drops the entries before `position` of the log.
     pub(crate) fn forget_before(&mut self, position: u64) {
-        let count = self.points.partition_point(|of| of.position < position);
+        let count = self
+            .points
+            .partition_point(|point| point.position < position);
         self.points.drain(..count);
     }
 
     /// Drops the entries before the segment `number`, if that has begun.
     pub(crate) fn forget_before_segment(&mut self, number: u64) {
-        if let Some(segment) = self.segments.iter().find(|of| of.number == number) {
+        if let Some(segment) = self
+            .segments
+            .iter()
+            .find(|segment| segment.number == number)
+        {
             self.forget_before(segment.start);
         }
     }
@@ -148,14 +159,19 @@ impl Index {
     /// Takes the oldest segment before `first_live` out of the index, unless the backlog reaches into it.
     pub(crate) fn pop_unneeded(&mut self, first_live: u64) -> Option<u64> {
         let end = self.segments.get(1)?.start;
-        let is_needed = self.points.front().is_some_and(|of| of.position < end);
+        let is_needed = self
+            .points
+            .front()
+            .is_some_and(|point| point.position < end);
         let is_unneeded = |oldest: &mut Segment| oldest.number < first_live && !is_needed;
         Some(self.segments.pop_front_if(is_unneeded)?.number)
     }
 
     /// The number of the oldest segment, and where it begins.
     pub(crate) fn first_segment(&self) -> Option<(u64, u64)> {
-        self.segments.front().map(|of| (of.number, of.start))
+        self.segments
+            .front()
+            .map(|segment| (segment.number, segment.start))
     }
 
     /// The backlog of a log that ends at `end`.
@@ -174,13 +190,15 @@ impl Index {
 
     /// The last seek point that is not behind the entry `offset`.
     fn seek(&self, offset: u64) -> Option<SeekPoint> {
-        let count = self.points.partition_point(|of| of.offset <= offset);
+        let count = self.points.partition_point(|point| point.offset <= offset);
         Some(self.points[count.checked_sub(1)?])
     }
 
     /// The segment that holds `position`, and where it ends unless it is the last.
     fn segment_at(&self, position: u64) -> Option<(Segment, Option<u64>)> {
-        let count = self.segments.partition_point(|of| of.start <= position);
+        let count = self
+            .segments
+            .partition_point(|segment| segment.start <= position);
         let end = self.segments.get(count).map(|next| next.start);
         Some((self.segments[count.checked_sub(1)?], end))
     }

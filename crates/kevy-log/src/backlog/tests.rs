@@ -92,7 +92,10 @@ impl Node {
     }
 
     fn write(&mut self, count: u64) {
-        let last = self.journal.stream_position().map_or(0, |of| of.offset);
+        let last = self
+            .journal
+            .stream_position()
+            .map_or(0, |position| position.offset);
         (last + 1..=last + count).for_each(|offset| self.append(&entry(offset)));
         self.drain();
     }
@@ -118,7 +121,10 @@ impl Node {
 
     /// The first and the last entry of the backlog, after reading it from each of its offsets.
     fn verified_range(&mut self) -> Option<(u64, u64)> {
-        let range = self.journal.backlog().filter(|of| of.first <= of.last)?;
+        let range = self
+            .journal
+            .backlog()
+            .filter(|range| range.first <= range.last)?;
         assert_eq!(self.read(range.first - 1, 300), Ok(Vec::new()));
         for from in range.first..=range.last {
             assert_eq!(
@@ -189,7 +195,9 @@ fn a_jump_in_the_replication_position_restarts_the_backlog() {
             node.journal.append_position(NOW, 1, position);
         }
         node.write(3);
-        let range = positions.last().map(|of| (of.offset + 1, of.offset + 3));
+        let range = positions
+            .last()
+            .map(|position| (position.offset + 1, position.offset + 3));
         assert_eq!(node.verified_range(), range);
         assert_eq!(node.restarted().verified_range(), range);
         node.snapshot();

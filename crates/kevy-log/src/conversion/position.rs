@@ -112,7 +112,9 @@ mod tests {
         let branches = position.history.branches().iter();
         (
             position.offset,
-            branches.map(|of| (of.epoch.0, of.start)).collect(),
+            branches
+                .map(|branch| (branch.epoch.0, branch.start))
+                .collect(),
         )
     }
 

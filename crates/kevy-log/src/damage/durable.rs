@@ -4,7 +4,7 @@ use super::sample::{FILES, opener, set};
 use super::{inspect, load};
 use crate::memory_disk::MemoryDisk;
 use crate::{
-    Disk, Journal, Loader, Opener, Scrub, ScrubNews, Survey, SyncPolicy, at_once, open_directory,
+    Disk, Journal, Loader, Opener, Scrub, ScrubEvent, Survey, SyncPolicy, at_once, open_directory,
     run_pass,
 };
 use kevy_proto::ids::ShardId;
@@ -75,13 +75,13 @@ fn for_each_damage(disk: &MemoryDisk, mut check: impl FnMut(MemoryDisk, &str)) {
     }
 }
 
-fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> ScrubNews {
+fn scrub_once(scrub: &mut Scrub, journal: &Journal, disk: &mut MemoryDisk) -> ScrubEvent {
     scrub.grant(1 << 20);
     loop {
         let operation = scrub.poll(journal).expect("the pass goes on");
         let result = at_once(disk.perform(&operation.file, operation.action));
         let news = scrub.handle(Some(journal), &result);
-        if news != ScrubNews::Nothing {
+        if news != ScrubEvent::Nothing {
             return news;
         }
     }
@@ -107,10 +107,10 @@ fn the_scrub_finds_any_damage_to_open_and_closed_files() {
     let (mut journal, mut disk) = running();
     for _ in 0..2 {
         let news = scrub_once(&mut Scrub::default(), &journal, &mut disk);
-        assert_eq!(news, ScrubNews::Passed);
+        assert_eq!(news, ScrubEvent::Passed);
         for_each_damage(&disk, |mut damaged, what| {
             let news = scrub_once(&mut Scrub::default(), &journal, &mut damaged);
-            assert!(matches!(news, ScrubNews::Damaged(_)), "{what}");
+            assert!(matches!(news, ScrubEvent::Damaged(_)), "{what}");
         });
         close(&mut journal, &mut disk);
     }
@@ -123,12 +123,12 @@ fn the_scrub_waits_for_a_snapshot_and_for_its_rate() {
     disk.files.get_mut(&FILES.segment(ShardId(0), 3)).unwrap()[100] ^= 1;
     let damage = "1.shard-0.3.log is damaged at byte 64: the checksum of a frame is wrong";
     let news = scrub_once(&mut scrub, &journal, &mut disk);
-    assert_eq!(news, ScrubNews::Damaged(damage.into()));
+    assert_eq!(news, ScrubEvent::Damaged(damage.into()));
     assert!(scrub.needs_snapshot(&journal) && scrub.poll(&journal).is_none());
     snapshot(&mut journal, &mut disk);
     assert_eq!(
         scrub_once(&mut scrub, &journal, &mut disk),
-        ScrubNews::Passed
+        ScrubEvent::Passed
     );
     scrub.pause(100);
     scrub.grant(100);

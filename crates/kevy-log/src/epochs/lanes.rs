@@ -199,7 +199,11 @@ impl Closed {
     pub fn entry_bytes(&self) -> usize {
         /// Room for the entry's kind byte and the longest encoded count.
         const HEAD_BYTES: usize = 11;
-        HEAD_BYTES + self.stores().map(|of| of.bytes().len()).sum::<usize>()
+        HEAD_BYTES
+            + self
+                .stores()
+                .map(|records| records.bytes().len())
+                .sum::<usize>()
     }
 
     /// Whether [`Closed::take_long`] would succeed.

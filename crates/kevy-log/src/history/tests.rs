@@ -132,7 +132,7 @@ fn states(disk: &mut MemoryDisk, moment: Moment) -> Vec<String> {
             .keyspace
             .unwrap()
             .entries_of(0)
-            .map(|of| of.key()[0])
+            .map(|entry| entry.key()[0])
             .collect();
         keys.sort_unstable();
         String::from_utf8(keys).unwrap()

@@ -42,7 +42,7 @@ impl Journal {
             oldest_snapshot: self
                 .archive
                 .as_ref()
-                .map_or(snapshot, |of| of.summary().oldest_snapshot),
+                .map_or(snapshot, |archive| archive.summary().oldest_snapshot),
             snapshot,
             segment: manifest.segments.1,
             position: self.synced(),
@@ -57,7 +57,9 @@ impl Journal {
 
 impl Journal {
     fn keeps_history(&self) -> bool {
-        self.archive.as_ref().is_some_and(|of| of.takes_files())
+        self.archive
+            .as_ref()
+            .is_some_and(|archive| archive.takes_files())
     }
 
     pub(super) fn remove(&mut self, file: Arc<str>) {

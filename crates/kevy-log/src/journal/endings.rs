@@ -1,7 +1,7 @@
 //! Handles the completion of the journal's disk operations.
 
 use super::backoff::Backoff;
-use super::{Chore, Journal, JournalNews};
+use super::{FileJob, Journal, JournalEvent};
 use crate::manifest::Manifest;
 use crate::operation::{DiskFault, DiskResult, DiskTask};
 use crate::writer::RETRY_AFTER;
@@ -9,42 +9,47 @@ use kevy_proto::time::Instant;
 
 impl Journal {
     /// Handles a completed disk operation.
-    pub fn handle_done(&mut self, task: DiskTask, result: DiskResult, now: Instant) -> JournalNews {
+    pub fn handle_done(
+        &mut self,
+        task: DiskTask,
+        result: DiskResult,
+        now: Instant,
+    ) -> JournalEvent {
         let has_made_room = result.as_ref().is_err_and(|fault| self.make_room(fault));
         if task == DiskTask::Files
-            && let Chore::Backlog(_, manifest) = self.chore
+            && let FileJob::Backlog(_, manifest) = self.file_job
         {
             // The snapshot does not depend on the index. Without it, the next start removes the superseded segments.
             self.retention.next_file = Some(manifest.segments.0);
-            (self.chore, self.is_chore_busy) = (Chore::Manifest(manifest), false);
-            return JournalNews::Nothing;
+            (self.file_job, self.is_file_job_busy) = (FileJob::Manifest(manifest), false);
+            return JournalEvent::Nothing;
         }
         if task == DiskTask::Snapshot {
             return self.handle_snapshot_done(result, now);
         }
-        let well = result.is_ok();
+        let succeeded = result.is_ok();
         let news = match task {
             DiskTask::LogWrite => {
-                self.writer.handle_written(well, now);
-                JournalNews::Nothing
+                self.writer.handle_written(succeeded, now);
+                JournalEvent::Nothing
             }
             DiskTask::LogSync => {
-                self.writer.handle_synced(well, now);
-                JournalNews::Synced
+                self.writer.handle_synced(succeeded, now);
+                JournalEvent::Synced
             }
-            DiskTask::Files => self.handle_chore_done(well, now),
+            DiskTask::Files => self.handle_file_job_done(succeeded, now),
             DiskTask::Remove => {
                 self.end_removal(result.err().as_ref());
-                return JournalNews::Nothing;
+                return JournalEvent::Nothing;
             }
             DiskTask::Snapshot | DiskTask::Load | DiskTask::Ballot | DiskTask::Scopes => {
-                return JournalNews::Nothing;
+                return JournalEvent::Nothing;
             }
         };
         match result {
-            Ok(_) if self.writer.is_failing() || self.chore_retry_at.is_some() => {}
+            Ok(_) if self.writer.is_failing() || self.file_job_retry_at.is_some() => {}
             // A header in the page cache does not show that the disk works.
-            Ok(_) if self.chore == Chore::HeaderSync => {}
+            Ok(_) if self.file_job == FileJob::HeaderSync => {}
             Ok(_) => self.note_recovery(),
             // Replies wait for the retry, and writes are refused only if that fails too.
             Err(_) if has_made_room => {}
@@ -70,39 +75,39 @@ impl Journal {
         }
     }
 
-    fn handle_chore_done(&mut self, well: bool, now: Instant) -> JournalNews {
-        self.is_chore_busy = false;
-        if !well {
-            if self.chore == Chore::HeaderSync {
+    fn handle_file_job_done(&mut self, succeeded: bool, now: Instant) -> JournalEvent {
+        self.is_file_job_busy = false;
+        if !succeeded {
+            if self.file_job == FileJob::HeaderSync {
                 // The kernel may have dropped the page, and a second sync would succeed without it.
-                self.chore = Chore::Header;
+                self.file_job = FileJob::Header;
             }
-            self.chore_retry_at = Some(now + RETRY_AFTER);
-            return JournalNews::Nothing;
+            self.file_job_retry_at = Some(now + RETRY_AFTER);
+            return JournalEvent::Nothing;
         }
-        self.chore_retry_at = None;
-        match std::mem::replace(&mut self.chore, Chore::None) {
-            Chore::None | Chore::Drain | Chore::Backlog(..) | Chore::Checkpoint(_) => {
-                JournalNews::Nothing
+        self.file_job_retry_at = None;
+        match std::mem::replace(&mut self.file_job, FileJob::None) {
+            FileJob::None | FileJob::Drain | FileJob::Backlog(..) | FileJob::Checkpoint(_) => {
+                JournalEvent::Nothing
             }
-            Chore::Header => {
-                self.chore = Chore::HeaderSync;
-                JournalNews::Nothing
+            FileJob::Header => {
+                self.file_job = FileJob::HeaderSync;
+                JournalEvent::Nothing
             }
-            Chore::HeaderSync => {
+            FileJob::HeaderSync => {
                 let (first, _) = self.config.manifest.segments;
-                self.chore = Chore::Manifest(Manifest {
+                self.file_job = FileJob::Manifest(Manifest {
                     segments: (first, self.next_segment()),
                     ..self.config.manifest
                 });
-                JournalNews::Nothing
+                JournalEvent::Nothing
             }
-            Chore::Manifest(manifest) => self.take_over(manifest),
+            FileJob::Manifest(manifest) => self.take_over(manifest),
         }
     }
 
     /// Switches to a manifest that has become durable.
-    fn take_over(&mut self, manifest: Manifest) -> JournalNews {
+    fn take_over(&mut self, manifest: Manifest) -> JournalEvent {
         let old = std::mem::replace(&mut self.config.manifest, manifest);
         if manifest.segments.1 != old.segments.1 {
             let last = manifest.segments.1;
@@ -112,9 +117,9 @@ impl Journal {
             self.segment_file = self.config.files.segment(manifest.shard, last).into();
             let was_open = std::mem::replace(&mut self.is_open, true);
             return if was_open {
-                JournalNews::Nothing
+                JournalEvent::Nothing
             } else {
-                JournalNews::Opened
+                JournalEvent::Opened
             };
         }
         if let Some(snapshot) = self.snapshot.take() {
@@ -125,24 +130,24 @@ impl Journal {
         if let Some(old) = old.snapshot {
             self.remove_unless_pinned(self.config.files.snapshot(manifest.shard, old.number));
         }
-        JournalNews::SnapshotAdopted
+        JournalEvent::SnapshotAdopted
     }
 
-    fn handle_snapshot_done(&mut self, result: DiskResult, now: Instant) -> JournalNews {
+    fn handle_snapshot_done(&mut self, result: DiskResult, now: Instant) -> JournalEvent {
         match (result, &mut self.snapshot) {
             (Ok(_), Some(snapshot)) => {
                 snapshot.handle_done();
-                JournalNews::Nothing
+                JournalEvent::Nothing
             }
             (Err(fault), Some(_)) => {
                 self.backoff.note_failure(now);
                 self.abandon_snapshot();
                 self.is_abandoned_busy = false;
-                JournalNews::SnapshotFailed(fault)
+                JournalEvent::SnapshotFailed(fault)
             }
             (_, None) => {
                 self.is_abandoned_busy = false;
-                JournalNews::Nothing
+                JournalEvent::Nothing
             }
         }
     }

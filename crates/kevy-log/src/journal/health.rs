@@ -31,7 +31,7 @@ impl Stall {
 
 impl Journal {
     /// Whether the disk is sick. To be asked several times a second.
-    pub fn poll_sickness(&mut self, now: Instant) -> bool {
+    pub fn poll_unhealthy(&mut self, now: Instant) -> bool {
         let writing = Some(self.written()).filter(|at| *at < self.end());
         let syncing = Some(self.synced()).filter(|_| self.writer.is_syncing());
         let health = &mut self.health;

@@ -1,6 +1,6 @@
 //! Pins the files that a checkpoint names, so that the journal does not remove them.
 
-use super::{Chore, Journal};
+use super::{FileJob, Journal};
 use crate::checkpoint::{Checkpoint, ShardImage};
 use crate::manifest::Layout;
 use bytes::Bytes;
@@ -91,14 +91,14 @@ impl Journal {
 
     #[doc(hidden)]
     pub fn is_writing_checkpoint(&self) -> bool {
-        self.pin.due.is_some() || matches!(self.chore, Chore::Checkpoint(_))
+        self.pin.due.is_some() || matches!(self.file_job, FileJob::Checkpoint(_))
     }
 
     pub(super) fn begin_checkpoint_if_due(&mut self) {
-        if self.chore == Chore::None
+        if self.file_job == FileJob::None
             && let Some(text) = self.pin.due.take()
         {
-            self.chore = Chore::Checkpoint(text);
+            self.file_job = FileJob::Checkpoint(text);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What a journal logs at the start and at the end of a run.
 
-use super::{Chore, Journal, JournalConfig};
+use super::{FileJob, Journal, JournalConfig};
 use crate::{Loader, SyncPolicy};
 use bytes::BytesMut;
 use kevy_proto::log::{Entry, push_dropped, push_earlier_runs_settled, push_skipped};
@@ -84,15 +84,15 @@ impl Journal {
             self.request_sync();
             return false;
         }
-        if self.chore != Chore::None {
-            return self.chore_retry_at.is_some() && !self.is_chore_busy;
+        if self.file_job != FileJob::None {
+            return self.file_job_retry_at.is_some() && !self.is_file_job_busy;
         }
         if self.end() == self.writer.segment_start() || self.closing_rolls == CLOSING_ROLLS {
             return true;
         }
         self.closing_rolls += 1;
         self.writer.roll();
-        self.chore = Chore::Drain;
+        self.file_job = FileJob::Drain;
         false
     }
 

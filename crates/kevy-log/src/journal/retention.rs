@@ -1,6 +1,6 @@
 //! The journal's part in the [backlog](crate::backlog): it indexes new entries, and keeps superseded segments while they have any.
 
-use super::{Chore, Journal};
+use super::{FileJob, Journal};
 use crate::DiskFault;
 use crate::backlog::{BacklogRange, Index};
 use crate::manifest::{Manifest, SnapshotFile};
@@ -106,7 +106,11 @@ impl Journal {
             fault.kind,
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded
         );
-        let had_history = is_full && self.archive.as_ref().is_some_and(|of| of.ask_for_room());
+        let had_history = is_full
+            && self
+                .archive
+                .as_ref()
+                .is_some_and(|archive| archive.ask_for_room());
         if !is_full || !self.has_superseded() {
             return had_history;
         }
@@ -140,12 +144,12 @@ impl Journal {
     }
 
     /// The first step towards `manifest`, which names the new `snapshot`.
-    pub(super) fn begin_adoption(&mut self, snapshot: SnapshotFile, manifest: Manifest) -> Chore {
+    pub(super) fn begin_adoption(&mut self, snapshot: SnapshotFile, manifest: Manifest) -> FileJob {
         self.forget_unkeepable(snapshot.number);
         let state = self.retention.snapshot_state.take();
         match state.and_then(|state| self.retention.index.encode(snapshot, &state)) {
-            Some(text) => Chore::Backlog(text.into(), manifest),
-            None => Chore::Manifest(manifest),
+            Some(text) => FileJob::Backlog(text.into(), manifest),
+            None => FileJob::Manifest(manifest),
         }
     }
 

@@ -1,6 +1,6 @@
 //! A snapshot from its beginning to its adoption.
 
-use super::{Chore, Journal};
+use super::{FileJob, Journal};
 use crate::manifest::{Manifest, SnapshotFile};
 use crate::operation::{DiskOperation, DiskTask};
 use crate::snapshot::SnapshotWriter;
@@ -20,7 +20,7 @@ impl Journal {
     pub fn may_begin_snapshot(&self) -> bool {
         self.snapshot.is_none()
             && !self.is_abandoned_busy
-            && self.chore == Chore::None
+            && self.file_job == FileJob::None
             && self.is_open
     }
 
@@ -30,7 +30,7 @@ impl Journal {
         debug_assert!(self.may_begin_snapshot());
         (self.is_snapshot_settled, self.derived_bytes) = (false, 0);
         let position = self.writer.roll();
-        self.chore = Chore::Drain;
+        self.file_job = FileJob::Drain;
         let header = self.header(FileKind::Snapshot, position);
         let shard = self.config.manifest.shard;
         let file = self.config.files.snapshot(shard, header.segment).into();
@@ -99,7 +99,7 @@ impl Journal {
     /// it has to stay, whatever becomes of that.
     pub fn abandon_snapshot(&mut self) -> bool {
         let number = self.snapshot_number();
-        if let Chore::Backlog(_, manifest) | Chore::Manifest(manifest) = &self.chore
+        if let FileJob::Backlog(_, manifest) | FileJob::Manifest(manifest) = &self.file_job
             && number.is_some()
             && manifest.snapshot.map(|snapshot| snapshot.number) == number
         {
@@ -114,7 +114,7 @@ impl Journal {
 
     pub(super) fn adopt_snapshot_if_ready(&mut self) {
         if let Some(snapshot) = &self.snapshot
-            && self.chore == Chore::None
+            && self.file_job == FileJob::None
             && self.is_snapshot_settled
             && snapshot.is_synced()
             && !self.awaits_empty_beginning()
@@ -129,7 +129,7 @@ impl Journal {
                 segments: (snapshot.number, last),
                 ..self.config.manifest
             };
-            self.chore = self.begin_adoption(file, manifest);
+            self.file_job = self.begin_adoption(file, manifest);
         }
     }
 

@@ -70,7 +70,7 @@ fn a_snapshot_that_the_manifest_is_about_to_name_stays() {
             naming = run(&mut journal, now, names_it).expect("again");
         }
         let news = journal.handle_done(naming.task, Ok(Bytes::new()), now);
-        assert_eq!(news, JournalNews::SnapshotAdopted);
+        assert_eq!(news, JournalEvent::SnapshotAdopted);
         assert_eq!(
             run(&mut journal, now, |operation| removes(operation, &file)),
             None

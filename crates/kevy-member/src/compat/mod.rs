@@ -9,6 +9,7 @@ mod links;
 mod log;
 mod member;
 mod moves;
+mod names;
 mod report;
 mod source;
 mod storage;

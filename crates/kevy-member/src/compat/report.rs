@@ -6,7 +6,7 @@ use kevy_proto::election::NodeId;
 use kevy_proto::scope::{Term, decode_ingest};
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{Outcome, TargetRefusal};
-use kevy_scope::{Posture, ScopeIndex, View};
+use kevy_scope::{ScopeIndex, ScopeRole, View};
 use std::collections::BTreeSet;
 
 /// Names and values.
@@ -32,13 +32,13 @@ impl Member {
     fn describe(&self, scope: &Scope, view: &View, now: Instant) -> String {
         let (cx, index) = (&self.cx, scope.index);
         let row = cx.router.table().scope(index);
-        let state = match view.posture(index) {
-            Posture::Open => "open".into(),
-            Posture::FirstWrite => "taken over".into(),
-            Posture::Elsewhere(node) => format!("elsewhere at={}", cx.router.address(&node)),
-            Posture::Moving(_) => "moving".into(),
-            Posture::Fenced if view.is_vacant(index) => "vacant".into(),
-            Posture::Fenced => "fenced".into(),
+        let state = match view.scope_role(index) {
+            ScopeRole::Open => "open".into(),
+            ScopeRole::FirstWrite => "taken over".into(),
+            ScopeRole::Elsewhere(node) => format!("elsewhere at={}", cx.router.address(&node)),
+            ScopeRole::Moving(_) => "moving".into(),
+            ScopeRole::Fenced if view.is_vacant(index) => "vacant".into(),
+            ScopeRole::Fenced => "fenced".into(),
         };
         let (owner, term) = (
             cx.ownership.owner(index, now),
@@ -218,7 +218,7 @@ impl Member {
                 .iter()
                 .filter(|scope| unscoped != Some(scope.index))
         };
-        let open = named().filter(|scope| view.posture(scope.index) == Posture::Open);
+        let open = named().filter(|scope| view.scope_role(scope.index) == ScopeRole::Open);
         let followed = named().filter(|scope| scope.follower.is_connected());
         let followers = self.scopes.iter().flat_map(|scope| {
             let followers = scope

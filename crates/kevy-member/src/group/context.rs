@@ -172,7 +172,7 @@ impl Context {
     /// Whether a member is up, and would take the scope over.
     pub(super) fn is_candidate(&self, scope: ScopeIndex, member: usize) -> bool {
         self.status(scope, member)
-            .is_some_and(|status| status.wishes.priority.is_some())
+            .is_some_and(|status| status.preferences.priority.is_some())
     }
 
     pub(super) fn copy(&self, scope: ScopeIndex) -> &LocalCopy {

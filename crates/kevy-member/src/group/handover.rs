@@ -157,9 +157,9 @@ impl Handover {
             let subscriber = term.source.subscriber(self.target);
             self.copied = subscriber.map_or(self.copied, Subscriber::copied);
             // A member that has lost its ballot cannot run for election.
-            let may_stand = cx
-                .status(scope, self.target)
-                .is_some_and(|status| status.role == RoleName::Follower && status.wishes.follows);
+            let may_stand = cx.status(scope, self.target).is_some_and(|status| {
+                status.role == RoleName::Follower && status.preferences.follows
+            });
             if copying.has_caught_up(cx, subscriber, end)?
                 && may_stand
                 && cx.domain_mut(scope).begin_handover(self.to)
@@ -202,7 +202,7 @@ impl Handover {
             cx.peers().is_down(self.target) || self.quiesced(cx.now) >= cx.timing().quiesce_limit;
         let is_opening = |index| {
             cx.status(self.scope, index)
-                .is_some_and(|status| status.wishes.is_opening)
+                .is_some_and(|status| status.preferences.is_opening)
         };
         let is_open = writer(cx, self.scope).is_some_and(|index| !is_opening(index));
         let is_over = is_standing_in || is_open || has_other_winner || is_given_up;

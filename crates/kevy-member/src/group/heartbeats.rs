@@ -97,7 +97,7 @@ impl Heartbeats {
     ) {
         while let Some((to, mut heartbeat)) = group.poll_heartbeat() {
             let mut announcement = Box::new(own());
-            announcement.is_sick = heartbeat.is_sick;
+            announcement.is_sick = heartbeat.is_unhealthy;
             if let Some(link) = self.0[to].link.filter(|link| links.is_draining(*link))
                 && let Some(table) = identity.announce(to, &mut announcement, now)
             {

@@ -415,7 +415,8 @@ impl Link {
 
     fn poll_frame(&mut self) -> Result<Option<Frame>, String> {
         if self.is_new {
-            self.is_new = !Frame::decode_preamble(&mut self.input).map_err(|of| of.to_string())?;
+            self.is_new =
+                !Frame::decode_preamble(&mut self.input).map_err(|fault| fault.to_string())?;
         }
         let is_stream = self.role == Role::Stream;
         while !self.is_new
@@ -427,7 +428,7 @@ impl Link {
                     MAX_CONTROL_BYTES
                 },
             )
-            .map_err(|of| of.to_string())?
+            .map_err(|fault| fault.to_string())?
         {
             if !is_stream {
                 return Ok(Some(frame));

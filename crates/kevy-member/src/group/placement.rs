@@ -2,7 +2,9 @@
 //! None of it bears on safety.
 
 use super::context::Context;
-use kevy_proto::domain::{Contents, Copy, InSync, Placement, Position, Regions, RoleName, Wishes};
+use kevy_proto::domain::{
+    Contents, Copy, InSync, Placement, Position, Preferences, Regions, RoleName,
+};
 use kevy_proto::election::NodeId;
 use kevy_scope::{Handback, Mutation, ScopeIndex};
 
@@ -67,7 +69,7 @@ impl Intent {
         } else {
             cx.copy(scope).synced
         };
-        let wishes = Wishes {
+        let preferences = Preferences {
             priority,
             follows,
             configured: Some(cx.row(scope).writer),
@@ -76,7 +78,8 @@ impl Intent {
             is_opening: self.is_opening,
         };
         let local = cx.group.domain_mut(scope.index()).0.local_mut();
-        (local.wishes, local.synced, local.is_withdrawn) = (wishes, synced, cx.is_leaving);
+        (local.preferences, local.synced, local.is_withdrawn) =
+            (preferences, synced, cx.is_leaving);
     }
 
     fn revise_wants_back(&mut self, cx: &Context, scope: ScopeIndex) {
@@ -166,7 +169,7 @@ pub(super) fn is_invited(cx: &Context, scope: ScopeIndex) -> bool {
         .peers()
         .others()
         .filter_map(|index| cx.status(scope, index));
-    statuses.any(|status| status.wishes.invited == Some(cx.own()))
+    statuses.any(|status| status.preferences.invited == Some(cx.own()))
 }
 
 /// Whether this member's copy alone would let the scope go on.
@@ -238,8 +241,8 @@ pub(super) fn first_followers(cx: &Context, scope: ScopeIndex) -> Vec<(NodeId, P
         let has_all = was_in_sync || position.offset.saturating_add(1) == history.position().offset;
         // A last writer that no longer stands is shutting down, or does not keep its copy.
         let is_leaving =
-            status.wishes.priority.is_none() && last.is_some_and(|set| set.writer == id);
-        (has_all && status.wishes.follows && !is_leaving && cx.peers().is_connected(index))
+            status.preferences.priority.is_none() && last.is_some_and(|set| set.writer == id);
+        (has_all && status.preferences.follows && !is_leaving && cx.peers().is_connected(index))
             .then_some((id, position))
     });
     followers.collect()
@@ -252,11 +255,14 @@ pub(super) fn returned_writer(
     set: &InSync,
 ) -> Option<(NodeId, bool)> {
     let row = cx.row(scope);
-    let wishes = cx.status_by_id(scope, &row.writer)?.wishes;
+    let preferences = cx.status_by_id(scope, &row.writer)?.preferences;
     let is_edited = set.placement.configured != Some(row.writer);
     let is_stand_in = set.placement.is_takeover && row.fallback == Some(cx.own());
-    let is_due =
-        wishes.wants_back || is_edited || (is_stand_in && cx.config.handback == Handback::Auto);
-    (wishes.priority.is_some() && wishes.configured == Some(row.writer) && (is_due || is_stand_in))
+    let is_due = preferences.wants_back
+        || is_edited
+        || (is_stand_in && cx.config.handback == Handback::Auto);
+    (preferences.priority.is_some()
+        && preferences.configured == Some(row.writer)
+        && (is_due || is_stand_in))
         .then_some((row.writer, is_due))
 }

@@ -186,14 +186,15 @@ impl Scope {
         };
         match cx
             .status_by_id(scope, &last)
-            .and_then(|status| status.wishes.priority)
+            .and_then(|status| status.preferences.priority)
         {
             None => {
                 cx.has_news |=
                     std::mem::replace(&mut self.stood_in, domain.term()) != domain.term();
             }
             Some(priority)
-                if self.is_standing_in(cx) && Some(priority) < domain.local().wishes.priority =>
+                if self.is_standing_in(cx)
+                    && Some(priority) < domain.local().preferences.priority =>
             {
                 tracing::info!("Handing scope '{}' back to {last}", cx.prefix(scope));
                 cx.report(Effect::Report(Report::GaveBack { scope, to: last }));
@@ -370,7 +371,8 @@ impl Scope {
                 .all(|index| cx.status(scope, index).is_some())
                 .then(|| cx.own());
         }
-        let is_agreed = cx.status_by_id(scope, &configured)?.wishes.configured == Some(configured);
+        let is_agreed =
+            cx.status_by_id(scope, &configured)?.preferences.configured == Some(configured);
         (is_agreed && placement::placement(cx, scope).configured != Some(configured))
             .then_some(configured)
     }

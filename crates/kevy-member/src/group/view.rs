@@ -5,24 +5,24 @@ use super::scope::{Changes, Scope};
 use kevy_elect::group::{Duty, Obstacle};
 use kevy_proto::domain::RoleName;
 use kevy_proto::election::NodeId;
-use kevy_scope::{Posture, Stance};
+use kevy_scope::{ScopeRole, ScopeView};
 
 impl Scope {
     /// How this member answers commands on the scope. `before` is the posture in the last view.
-    pub(super) fn stance(&self, cx: &Context, before: Option<Posture>) -> Stance {
+    pub(super) fn scope_view(&self, cx: &Context, before: Option<ScopeRole>) -> ScopeView {
         let (holder, domain) = (self.holder(cx), cx.domain(self.index));
         let is_vacant = self.is_vacant(cx, holder);
-        let posture = match &self.handover {
+        let scope_role = match &self.handover {
             // Clients wait here until the target knows that it is the next writer.
-            Some(handover) if handover.has_stopped_writes() => Posture::Moving(handover.to().id),
+            Some(handover) if handover.has_stopped_writes() => ScopeRole::Moving(handover.to().id),
             // Without a lease, this state tells the host to abandon the replies of the lost term.
-            _ if self.is_closing(cx) => Posture::Moving(cx.own()),
-            _ if domain.leads() => self.posture_of_winner(cx, before),
-            _ if is_vacant => Posture::Fenced,
+            _ if self.is_closing(cx) => ScopeRole::Moving(cx.own()),
+            _ if domain.leads() => self.role_of_winner(cx, before),
+            _ if is_vacant => ScopeRole::Fenced,
             _ => self.redirect(cx, holder),
         };
-        Stance {
-            posture,
+        ScopeView {
+            scope_role,
             holder,
             until: domain.lease().end(),
             has_keys: self.is_readable(cx),
@@ -30,17 +30,17 @@ impl Scope {
         }
     }
 
-    fn posture_of_winner(&self, cx: &Context, before: Option<Posture>) -> Posture {
+    fn role_of_winner(&self, cx: &Context, before: Option<ScopeRole>) -> ScopeRole {
         let domain = cx.domain(self.index);
         let not_yet = if self.is_standing_in(cx) && matches!(domain.duty(), Duty::Ready)
-            || before == Some(Posture::FirstWrite)
+            || before == Some(ScopeRole::FirstWrite)
         {
-            Posture::FirstWrite
+            ScopeRole::FirstWrite
         } else {
-            Posture::Moving(cx.own())
+            ScopeRole::Moving(cx.own())
         };
         if domain.lease().end().is_some_and(|end| end <= cx.now) {
-            return Posture::Fenced;
+            return ScopeRole::Fenced;
         }
         let Some(term) = self
             .term
@@ -52,15 +52,15 @@ impl Scope {
         let lacks_followers = cx.feeds.good_followers(self.index) + cx.policy.outside_replicas
             < cx.policy.min_replicas;
         match term.in_transit {
-            Some((to, until)) if cx.now < until => Posture::Moving(to),
+            Some((to, until)) if cx.now < until => ScopeRole::Moving(to),
             // Clients retry after `-QUIESCED`, and would fail on `-NOREPLICAS`.
             _ if lacks_followers
                 && term.source.expects_followers(cx.now)
-                && before != Some(Posture::Open) =>
+                && before != Some(ScopeRole::Open) =>
             {
                 not_yet
             }
-            _ => Posture::Open,
+            _ => ScopeRole::Open,
         }
     }
 
@@ -103,7 +103,7 @@ impl Scope {
         let domain = cx.domain(self.index);
         holder == cx.own()
             || domain.role() == RoleName::Candidate
-            || (domain.local().wishes.priority.is_some() && is_gone(cx, holder))
+            || (domain.local().preferences.priority.is_some() && is_gone(cx, holder))
     }
 
     fn is_vacant(&self, cx: &Context, holder: NodeId) -> bool {
@@ -119,7 +119,7 @@ impl Scope {
     }
 
     /// Where writes go while another member holds the scope, or nobody.
-    fn redirect(&self, cx: &Context, holder: NodeId) -> Posture {
+    fn redirect(&self, cx: &Context, holder: NodeId) -> ScopeRole {
         let (domain, row, own) = (cx.domain(self.index), cx.row(self.index), cx.own());
         if self.is_next(cx, holder) {
             let has_quorum = cx.peers().quorum().is_met(
@@ -129,9 +129,9 @@ impl Scope {
             );
             let has_opened = domain.role() != RoleName::Recovering && domain.in_sync().is_some();
             return if has_quorum && has_opened {
-                Posture::Moving(own)
+                ScopeRole::Moving(own)
             } else {
-                Posture::Fenced
+                ScopeRole::Fenced
             };
         }
         // Members without a part in the scope follow their table as long as that leads anywhere, also after a move.
@@ -139,7 +139,7 @@ impl Scope {
         let knows_better = row.writer == own
             || [Some(own), Some(holder)].contains(&fallback)
             || domain.leader(cx.peers()).is_none();
-        Posture::Elsewhere(match fallback {
+        ScopeRole::Elsewhere(match fallback {
             Some(fallback) if holder == row.writer && is_gone(cx, holder) && fallback != own => {
                 fallback
             }
@@ -192,7 +192,7 @@ impl Scope {
             return false;
         }
         matches!(domain.duty(), Duty::Ready | Duty::Open)
-            || (domain.local().wishes.follows
+            || (domain.local().preferences.follows
                 && (domain.ballot().is_trusted || self.follower.is_streaming())
                 && (is_last_writer || !self.follower.is_stale(cx)))
     }

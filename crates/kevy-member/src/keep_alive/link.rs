@@ -173,7 +173,7 @@ impl KeepAlive {
             };
             let is_sender = |token: u64| token.to_le_bytes() == hello[4..12];
             let mut peers = state.peers.iter();
-            let found = peers.position(|peer| peer.run.is_some_and(|(of, _)| is_sender(of)));
+            let found = peers.position(|peer| peer.run.is_some_and(|(run, _)| is_sender(run)));
             found.filter(|_| own.to_le_bytes() == hello[12..])?
         };
         self.end = End::From(Some(member));

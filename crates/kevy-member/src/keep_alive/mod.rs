@@ -170,7 +170,8 @@ impl KeepAlives {
         quorum: Quorum,
         told: Option<Instant>,
     ) {
-        let (names, leases): (Vec<_>, _) = leases.map(|(name, of)| (name, of.clone())).unzip();
+        let (names, leases): (Vec<_>, _) =
+            leases.map(|(name, lease)| (name, lease.clone())).unzip();
         let state = &mut *self.state.lock();
         let others_end = match &state.held {
             Some(held) if held.names == names => held.others_end,

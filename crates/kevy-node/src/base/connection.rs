@@ -19,7 +19,7 @@ impl Slot {
 
 /// The kind of listener that accepted a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum ConnectionKind {
     /// The main port: every command from every client, never `-MOVED` .
     Main,
     /// The port of one shard in cluster mode: keys of other shards get `-MOVED` .
@@ -35,7 +35,7 @@ pub enum Door {
     Upstream(u64),
 }
 
-impl Door {
+impl ConnectionKind {
     /// Whether this listener accepts clients, which count towards `maxclients`.
     pub fn is_for_clients(self) -> bool {
         match self {
@@ -49,7 +49,7 @@ impl Door {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The kind of listener that accepted the connection.
-    pub door: Door,
+    pub door: ConnectionKind,
     /// The other side's address as `CLIENT LIST` shows it (`127.0.0.1:50312`, or the socket's path).
     pub address: String,
     /// Our address as the other side sees it (`127.0.0.1:6004`).
@@ -57,7 +57,7 @@ pub struct Peer {
     /// The IP the client connected to: what `-MOVED` and `CLUSTER SLOTS` advertise by default. None on a Unix socket.
     pub local_ip: Option<IpAddr>,
     /// Connections of clients of the whole process, this one included: for `maxclients`. 0 for a connection that is no
-    /// client's ([`Door::is_for_clients`]), `usize::MAX` for one that the host has no room for.
+    /// client's ([`ConnectionKind::is_for_clients`]), `usize::MAX` for one that the host has no room for.
     pub connected_total: usize,
 }
 
@@ -89,13 +89,16 @@ impl Sockets {
 
     /// A client's connection that is about to be closed goes to shard `to` instead, as a link of a replica.
     pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
-        let door = Door::Replication;
+        let door = ConnectionKind::Replication;
         self.passed.push((slot, to, Peer { door, ..peer }));
     }
 
     /// The shard that takes over the connection of a closed session, if one does.
     pub(crate) fn take_passed(&mut self, slot: Slot) -> Option<(ShardId, Peer)> {
-        let at = self.passed.iter().position(|(of, ..)| *of == slot)?;
+        let at = self
+            .passed
+            .iter()
+            .position(|(passed, ..)| *passed == slot)?;
         let (_, to, peer) = self.passed.swap_remove(at);
         Some((to, peer))
     }

@@ -59,7 +59,7 @@ pub(crate) struct SharedGroup {
     /// The last Redis that was refused as a replica, and when.
     refused_redis: Mutex<Option<(String, Instant)>>,
     /// How many shards cannot write their logs. Each counts itself.
-    pub(super) sick_disks: AtomicU16,
+    pub(super) unhealthy_disks: AtomicU16,
     /// This member does not vote yet, because it has lost its copy or may have.
     pub(super) needs_resync: AtomicBool,
     pub(super) keep_alives: Arc<KeepAlives>,
@@ -86,7 +86,7 @@ impl SharedGroup {
             refusals: Mutex::default(),
             owner: memory.owner,
             refused_redis: Mutex::default(),
-            sick_disks: AtomicU16::new(0),
+            unhealthy_disks: AtomicU16::new(0),
             needs_resync: AtomicBool::new(true),
             keep_alives: Arc::new(KeepAlives::new(shards)),
         }

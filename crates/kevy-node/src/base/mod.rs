@@ -14,7 +14,7 @@ mod spread;
 mod time;
 
 pub use config::{MemberConfig, ReplicationConfig, ScopesConfig, ShardConfig, Tuning};
-pub use connection::{Door, Peer, Slot};
+pub use connection::{ConnectionKind, Peer, Slot};
 pub(crate) use events::NodeEvent;
 pub use injection::Injection;
 pub use mutants::Mutation;
@@ -117,7 +117,7 @@ impl Env {
                 .membership()
                 .ok()
                 .flatten()
-                .map(|of| of.including(former_peers)),
+                .map(|membership| membership.including(former_peers)),
             client_memory_bytes: settings.client_memory_bytes(),
             is_adaptive: settings.adapts_shards(),
             spread: Spread::over_all(settings.server.threads),
@@ -214,9 +214,11 @@ impl Env {
     }
 
     /// Records that this shard's disk has become unhealthy, or has recovered.
-    pub(crate) fn count_sick_disk(&self, is_sick: bool) {
-        let change = if is_sick { 1 } else { u16::MAX };
-        self.group.sick_disks.fetch_add(change, Ordering::Relaxed);
+    pub(crate) fn count_unhealthy_disk(&self, is_unhealthy: bool) {
+        let change = if is_unhealthy { 1 } else { u16::MAX };
+        self.group
+            .unhealthy_disks
+            .fetch_add(change, Ordering::Relaxed);
     }
 
     pub(crate) fn needs_resync(&self) -> bool {
@@ -235,8 +237,8 @@ impl Env {
     }
 
     /// Whether the node is unhealthy: a disk is full, failing or hung, or a shard is stuck.
-    pub(crate) fn is_sick(&self) -> bool {
-        let disks = &self.group.sick_disks;
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        let disks = &self.group.unhealthy_disks;
         (self.is_stuck || disks.load(Ordering::Relaxed) > 0)
             && !self.is_mutant(Mutation::IgnoredSickness)
     }

@@ -97,14 +97,14 @@ impl Clients {
         let Some(key) = key_of(effect) else {
             let scoped = Scoped::parse(effect);
             let request = scoped.map_or(effect, Scoped::request);
-            let is_named = |of: u32, at| parse_i64(request.at(at)) == Some(of.into());
-            return self.note_replaced(env, stores, id, |of| {
+            let is_named = |database: u32, at| parse_i64(request.at(at)) == Some(database.into());
+            return self.note_replaced(env, stores, id, |key| {
                 let is_in_database = match request.at(0) {
-                    b"FLUSHDB" => of.database == database,
-                    b"SWAPDB" => is_named(of.database, 1) || is_named(of.database, 2),
+                    b"FLUSHDB" => key.database == database,
+                    b"SWAPDB" => is_named(key.database, 1) || is_named(key.database, 2),
                     _ => true,
                 };
-                is_in_database && scoped.is_none_or(|scoped| scoped.selects(of.key))
+                is_in_database && scoped.is_none_or(|scoped| scoped.selects(key.key))
             });
         };
         self.note_changed(env, stores, (id, KeyRef::new(database, key)), effect, cause);

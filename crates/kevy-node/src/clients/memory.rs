@@ -127,19 +127,20 @@ impl Clients {
         memory.by_size.extend(new.1.then_some((new.0, slot.0)));
         if let Some(published) = self.shared.memory.0.get(env.id().index()) {
             published.bytes.store(memory.bytes, SeqCst);
-            (published.largest_bytes).store(memory.by_size.last().map_or(0, |of| of.0), SeqCst);
+            (published.largest_bytes)
+                .store(memory.by_size.last().map_or(0, |largest| largest.0), SeqCst);
         }
     }
 
     /// The session to be closed next, if clients hold too much. If it is another shard's, that shard is woken.
     pub(crate) fn poll_evicted(&self, env: &mut Env) -> Option<Slot> {
         let all = || self.shared.memory.0.iter();
-        let bytes: usize = all().map(|of| of.bytes.load(SeqCst)).sum();
+        let bytes: usize = all().map(|shard| shard.bytes.load(SeqCst)).sum();
         if bytes as u64 <= env.client_memory_bytes() {
             return None;
         }
         let (largest, shard) = all()
-            .map(|of| of.largest_bytes.load(SeqCst))
+            .map(|shard| shard.largest_bytes.load(SeqCst))
             .zip(0..)
             .max()?;
         match self.memory.by_size.last() {
@@ -178,9 +179,12 @@ impl Clients {
 
     pub(super) fn check_memory(&self) {
         let counted = || self.sessions().map(|session| session.counted);
-        assert_eq!(counted().map(|of| of.0).sum::<usize>(), self.memory.bytes);
         assert_eq!(
-            counted().filter(|of| of.1).count(),
+            counted().map(|counted| counted.0).sum::<usize>(),
+            self.memory.bytes
+        );
+        assert_eq!(
+            counted().filter(|counted| counted.1).count(),
             self.memory.by_size.len()
         );
     }

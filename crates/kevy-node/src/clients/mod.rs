@@ -22,7 +22,7 @@ pub mod subscriptions;
 mod tickets;
 pub mod tracking;
 
-use crate::base::{Door, Env, Peer, Slot};
+use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::metrics::Metrics;
 
 use blocking::Blocking;
@@ -150,7 +150,7 @@ impl Session {
     /// A session of no connection, which cannot wait.
     pub(crate) fn anonymous(env: &Env, version: RespVersion) -> Self {
         let peer = Peer {
-            door: Door::Main,
+            door: ConnectionKind::Main,
             address: String::new(),
             local_address: String::new(),
             local_ip: None,
@@ -168,7 +168,9 @@ impl Session {
 fn is_at_sentinel_port(env: &Env, peer: &Peer) -> bool {
     let port = env.settings().cluster.sentinel_port;
     let local = peer.local_address.rsplit_once(':');
-    port != 0 && peer.door == Door::Main && local.is_some_and(|(_, of)| of.parse() == Ok(port))
+    port != 0
+        && peer.door == ConnectionKind::Main
+        && local.is_some_and(|(_, local_port)| local_port.parse() == Ok(port))
 }
 
 impl Clients {
@@ -415,7 +417,9 @@ impl Clients {
             !self.sessions().any(|session| session.subscribed.any())
         );
         assert_eq!(
-            self.sessions().filter(|of| of.tracking.is_some()).count(),
+            self.sessions()
+                .filter(|session| session.tracking.is_some())
+                .count(),
             self.tracking
         );
         self.check_memory();

@@ -5,7 +5,7 @@
 
 use super::Clients;
 use super::session::{Session, State};
-use crate::base::{Door, Env, Mutation, Slot};
+use crate::base::{ConnectionKind, Env, Mutation, Slot};
 use crate::store::{Dependencies, Stores};
 use kevy_proto::ids::ShardId;
 use std::collections::BTreeSet;
@@ -34,7 +34,7 @@ impl Session {
     /// Whether nothing ties the session to its shard for good, as a shard port, a stream or a link
     /// to another member does.
     fn is_movable(&self) -> bool {
-        matches!(self.peer.door, Door::Main | Door::Unix)
+        matches!(self.peer.door, ConnectionKind::Main | ConnectionKind::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)
             && !(self.forwarded.has_sent || self.is_input_closed || self.is_output_closed)
     }

@@ -279,7 +279,7 @@ impl ReplyOrder {
 
     /// Makes all output sendable, unless earlier output is still held.
     #[inline]
-    pub fn let_go(&mut self) {
+    pub fn release_unheld(&mut self) {
         if self.held.is_empty() {
             self.free_end = self.end();
         }
@@ -401,7 +401,7 @@ mod tests {
         let mut order = ReplyOrder::default();
         order.push(BytesMut::from("a"));
         assert_eq!(order.sendable(), b"", "its turn is not over");
-        order.let_go();
+        order.release_unheld();
         order.push(BytesMut::from("b"));
         assert_eq!(order.sendable(), b"a");
         assert!(order.hold_until(10));
@@ -411,13 +411,13 @@ mod tests {
         order.consume(1);
         assert_eq!(order.sendable(), b"");
         order.push(BytesMut::from("d"));
-        order.let_go();
+        order.release_unheld();
         assert_eq!(order.sendable(), b"", "it does not overtake");
         assert!(order.release(19));
         assert_eq!(order.sendable(), b"b");
         assert!(!order.release(20));
         assert_eq!(order.sendable(), b"bc");
-        order.let_go();
+        order.release_unheld();
         assert_eq!(order.sendable(), b"bcd");
     }
 

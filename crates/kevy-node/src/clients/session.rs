@@ -75,7 +75,7 @@ pub struct Session {
     pub(crate) has_own_mail: bool,
     /// Whether the session sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
-    pub(crate) sync: SyncWish,
+    pub(crate) sync: SyncRequest,
     /// The keys it watches, whoever owns them.
     pub(crate) watched: BTreeSet<DatabaseKey>,
     pub(crate) watched_bytes: usize,
@@ -137,7 +137,7 @@ pub(crate) struct Selection {
 /// What a client has said with `REPLCONF`, and whether its `SYNC` runs.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct SyncWish {
+pub(crate) struct SyncRequest {
     /// The client accepts a file that ends with an EOF mark.
     pub(crate) knows_mark: bool,
     /// The client wants no stream of changes behind the file.
@@ -261,7 +261,7 @@ impl Session {
             tracking: None,
             has_own_mail: false,
             is_monitor: false,
-            sync: SyncWish::default(),
+            sync: SyncRequest::default(),
             watched: BTreeSet::new(),
             watched_bytes: 0,
             counted: (0, false),

@@ -6,7 +6,7 @@
 use super::Clients;
 use super::mail::{Address, Mail};
 use super::session::{Session, State};
-use crate::base::{Door, Env, Slot};
+use crate::base::{ConnectionKind, Env, Slot};
 use bytes::{Bytes, BytesMut};
 use kevy_engine::glob;
 use kevy_proto::ids::ShardId;
@@ -49,8 +49,9 @@ pub struct Publication {
 
 impl Publication {
     fn reaches(&self, session: &Session) -> bool {
-        self.origin
-            .is_none_or(|origin| !matches!(session.peer.door, Door::Shard(id) if id != origin))
+        self.origin.is_none_or(
+            |origin| !matches!(session.peer.door, ConnectionKind::Shard(id) if id != origin),
+        )
     }
 }
 

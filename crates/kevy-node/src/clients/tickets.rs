@@ -73,8 +73,11 @@ pub(crate) struct Aside(Vec<Letter>, Broadcasts);
 impl Line {
     /// Counts mail that is about to wait for an earlier batch towards the backpressure limit.
     fn charge(&mut self, stores: &Stores, at: usize, letters: &[Letter]) -> &mut Place {
-        let bytes =
-            size_of::<Place>() + letters.iter().map(|of| of.mail.len_bytes()).sum::<usize>();
+        let bytes = size_of::<Place>()
+            + letters
+                .iter()
+                .map(|letter| letter.mail.len_bytes())
+                .sum::<usize>();
         stores
             .backpressure()
             .note(self.bytes, self.bytes + bytes, HELD_BYTES);

@@ -2,12 +2,13 @@
 
 mod mesh;
 pub mod message;
+pub(crate) mod names;
 mod settings;
 
 pub use mesh::{Host, Mesh};
 pub use settings::{FitClients, ShardConfig, resume_scopes, set_damage_aside};
 
-use crate::base::{Door, Slot};
+use crate::base::{ConnectionKind, Slot};
 use crate::clients::Asker;
 use bytes::BytesMut;
 use kevy_engine::executor::{Plan, Reach, by_cursor};
@@ -363,11 +364,17 @@ pub enum Route {
 }
 
 /// Decides for the engine command `command` on the shard `here`.
-pub fn route(command: &Command, args: Args<'_>, map: SlotMap, here: ShardId, door: Door) -> Route {
+pub fn route(
+    command: &Command,
+    args: Args<'_>,
+    map: SlotMap,
+    here: ShardId,
+    door: ConnectionKind,
+) -> Route {
     let mut plan = Plan::default();
     let reach = plan.locate(command, args, map, here);
     match (reach, plan.keys(), command.placement) {
-        (_, &[(at, owner)], _) if matches!(door, Door::Shard(door) if door != owner) => {
+        (_, &[(at, owner)], _) if matches!(door, ConnectionKind::Shard(door) if door != owner) => {
             Route::Moved {
                 slot: slot_of(args.at(at)),
                 owner,

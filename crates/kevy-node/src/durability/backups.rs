@@ -29,7 +29,7 @@ pub(super) struct Backup {
     /// How much output the session had when it was last seen to read, and when that was.
     last_read: (usize, Instant),
     /// Counts this backup towards the limit of the process.
-    _seat: Arc<()>,
+    _permit: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ struct Held {
 impl Durability {
     /// Whether another backup may begin. The permit is held.
     pub(crate) fn has_room_for_backup(&self) -> bool {
-        Arc::strong_count(&self.shared.backup_seats) <= BACKUPS_MAX
+        Arc::strong_count(&self.shared.backup_permits) <= BACKUPS_MAX
     }
 
     /// Starts sending `dump` to the session, between EOF marks if the client supports them. The session ends afterwards
@@ -67,7 +67,7 @@ impl Durability {
             mark,
             held,
             last_read: (0, env.now().monotonic),
-            _seat: Arc::clone(&self.shared.backup_seats),
+            _permit: Arc::clone(&self.shared.backup_permits),
         });
     }
 

@@ -76,7 +76,11 @@ impl Changes {
 
 impl Unsettled {
     pub(super) fn check(&self, end: u64) {
-        assert!(self.epochs.iter().is_sorted_by_key(|of| (of.epoch, of.end)));
+        assert!(
+            self.epochs
+                .iter()
+                .is_sorted_by_key(|logged| (logged.epoch, logged.end))
+        );
         let last = self.epochs.back();
         assert!(last.is_none_or(|last| last.end <= end && last.epoch <= self.logged));
     }
@@ -296,7 +300,10 @@ impl Log {
         }
         let (settled, unsettled) = (self.settled(env), &mut self.unsettled);
         let mut last = None;
-        while let Some(logged) = unsettled.epochs.pop_front_if(|of| of.end <= settled) {
+        while let Some(logged) = unsettled
+            .epochs
+            .pop_front_if(|logged| logged.end <= settled)
+        {
             last = Some(logged.epoch);
             if unsettled.spare.len() < SPARE_EPOCHS {
                 let mut closed = logged.changes.closed;
@@ -375,7 +382,7 @@ impl Log {
             ..UnstableKeys::default()
         };
         let mut is_all = false;
-        for changes in self.unsettled.epochs.iter().map(|of| &of.changes) {
+        for changes in self.unsettled.epochs.iter().map(|logged| &logged.changes) {
             is_all |= changes.is_all;
             for requests in changes.requests() {
                 requests.for_each(|effect| match crate::store::key_of(effect) {

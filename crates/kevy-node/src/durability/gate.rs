@@ -100,7 +100,7 @@ impl Durability {
         // Even output without dependencies must not overtake earlier output that is held.
         let is_first = !self.gate.held.contains_key(&slot);
         if session.dependencies.is_empty() && is_first {
-            session.replies.let_go();
+            session.replies.release_unheld();
             return true;
         }
         let number = self.gate.next_number;
@@ -114,7 +114,7 @@ impl Durability {
             since: env.now().monotonic,
         };
         if is_first && hold.judge(env, stores, authority) == Verdict::Send {
-            session.replies.let_go();
+            session.replies.release_unheld();
             return true;
         }
         session.replies.hold_until(number);

@@ -12,7 +12,7 @@ use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_config::AppendFsync;
 use kevy_log::{
-    Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalNews, ShardImage, SyncPolicy,
+    Checkpoint, DiskFault, DiskResult, DiskTask, Journal, JournalEvent, ShardImage, SyncPolicy,
 };
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
@@ -42,7 +42,7 @@ pub(crate) struct Log {
     /// When a shutdown stops waiting for a disk that fails.
     pub(super) gives_up_at: Option<Instant>,
     /// Whether the disk was last reported to the election as unhealthy.
-    is_sick: bool,
+    is_unhealthy: bool,
     /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
     /// A replica is to get the next entry at once, so shard 0 is woken for every frame.
@@ -80,7 +80,7 @@ impl Log {
             is_serving: false,
             follows_clean_shutdown: false,
             gives_up_at: None,
-            is_sick: false,
+            is_unhealthy: false,
             is_streamed: false,
             has_readers: false,
             wakes_member: false,
@@ -142,9 +142,9 @@ impl Log {
 
     /// Tells the election or the scopes when the disk falls sick, and when it recovers.
     pub(crate) fn watch_disk(&mut self, env: &Env) {
-        let is_sick = self.journal.poll_sickness(env.now().monotonic);
-        if std::mem::replace(&mut self.is_sick, is_sick) != is_sick {
-            env.count_sick_disk(is_sick);
+        let is_unhealthy = self.journal.poll_unhealthy(env.now().monotonic);
+        if std::mem::replace(&mut self.is_unhealthy, is_unhealthy) != is_unhealthy {
+            env.count_unhealthy_disk(is_unhealthy);
         }
     }
 
@@ -154,7 +154,7 @@ impl Log {
         env: &Env,
         task: DiskTask,
         result: DiskResult,
-    ) -> JournalNews {
+    ) -> JournalEvent {
         self.operations -= 1;
         self.journal.handle_done(task, result, env.now().monotonic)
     }

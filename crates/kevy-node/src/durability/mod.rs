@@ -9,7 +9,6 @@
 //! `scrubbing` looks for bit rot, and `history` keeps superseded files for a while.
 //! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
-mod applicants;
 mod backlog;
 mod backups;
 mod dump;
@@ -22,6 +21,7 @@ mod log;
 mod received;
 mod redis_replicas;
 mod reloading;
+mod replica_inquiries;
 mod replicated;
 mod saving;
 mod scrubbing;
@@ -33,7 +33,6 @@ mod walk;
 use crate::base::{Caller, Env, Reply, ShardConfig};
 pub use crate::compat::{Commit, ProxySync};
 use crate::store::{Stores, Waiting};
-pub(crate) use applicants::is_of_inquiry;
 pub(crate) use dump::{Dump, DumpOptions};
 use full_disk::Startup;
 pub(crate) use gate::Authority;
@@ -46,6 +45,7 @@ pub(crate) use loading::Loading;
 use loading::Start;
 pub(crate) use log::{Appended, Log};
 pub(crate) use received::ReceivedSnapshot;
+pub(crate) use replica_inquiries::is_of_inquiry;
 use std::cell::Cell;
 use std::sync::Arc;
 pub(crate) use walk::{Purpose, Walk, Walked};
@@ -77,8 +77,8 @@ pub(crate) struct SharedLogs {
     saving: saving::Saving,
     scrubs: scrubbing::SharedScrubs,
     /// Each running backup holds a clone, so the reference count shows how many there are.
-    backup_seats: Arc<()>,
-    failed_syncs: parking_lot::Mutex<applicants::FailedSyncs>,
+    backup_permits: Arc<()>,
+    failed_syncs: parking_lot::Mutex<replica_inquiries::FailedSyncs>,
 }
 
 impl SharedLogs {
@@ -87,7 +87,7 @@ impl SharedLogs {
             saving: saving::Saving::new(config),
             scrubs: scrubbing::SharedScrubs::default(),
             failed_syncs: parking_lot::Mutex::default(),
-            backup_seats: Arc::default(),
+            backup_permits: Arc::default(),
             startup: Startup::default(),
             log: shared_log::SharedLog::default(),
             walk: Arc::default(),
@@ -108,7 +108,7 @@ pub(crate) struct Durability {
     /// This is shard 0.
     is_owner: bool,
     /// This shard has used the log, and must check whether a disk operation is due.
-    is_attending: bool,
+    has_log_work: bool,
     /// When this shard must poll the log again.
     log_deadline: Option<Instant>,
     /// How many changes of this shard's store are already included in the node's count.
@@ -121,7 +121,7 @@ pub(crate) struct Durability {
     largest_file_bytes: u64,
     backups: Vec<backups::Backup>,
     redis_replicas: Vec<redis_replicas::RedisReplica>,
-    inquiries: applicants::Inquiries,
+    inquiries: replica_inquiries::Inquiries,
     scrubbing: scrubbing::Scrubbing,
     history: history::History,
     /// A read of a segment for a replica or a backup is under way.
@@ -138,7 +138,7 @@ impl Durability {
             loading: Loading::begin(config),
             has_log: config.journal.is_some(),
             is_owner: config.id.0 == 0,
-            is_attending: false,
+            has_log_work: false,
             log_deadline: None,
             counted_changes: 0,
             lock_count: Cell::new(0),
@@ -147,7 +147,7 @@ impl Durability {
             largest_file_bytes: u64::MAX,
             backups: Vec::new(),
             redis_replicas: Vec::new(),
-            inquiries: applicants::Inquiries::default(),
+            inquiries: replica_inquiries::Inquiries::default(),
             scrubbing: scrubbing::Scrubbing::new(),
             is_reading_backlog: false,
             history: history::History::default(),

@@ -2,8 +2,8 @@
 //! reads. They count for no `WAIT` and no quorum.
 
 use super::Durability;
-use super::applicants::FailedSyncs;
 use super::dump::WAITING_BYTES;
+use super::replica_inquiries::FailedSyncs;
 use crate::base::{Env, Slot};
 use crate::clients::{Clients, Session, State};
 use crate::store::Stores;
@@ -56,7 +56,7 @@ impl Durability {
         let sessions = self
             .redis_replicas
             .iter()
-            .filter_map(|of| of.session(clients));
+            .filter_map(|replica| replica.session(clients));
         sessions.map(|session| session.slot).collect()
     }
 
@@ -71,8 +71,8 @@ impl Durability {
         stores.redis_feed().handle_time(env);
         let mut failed = self.inquiries.conclude(env.now().monotonic, clients);
         self.redis_replicas.retain_mut(|replica| {
-            let session = clients.session_mut(replica.slot).filter(|of| of.id == replica.connection);
-            let is_dumping = self.backups.iter().any(|of| of.is_for(replica.connection));
+            let session = clients.session_mut(replica.slot).filter(|session| session.id == replica.connection);
+            let is_dumping = self.backups.iter().any(|backup| backup.is_for(replica.connection));
             let result = session.map_or(Err(CLOSED), |session| replica.advance(env, stores, session, is_dumping));
             replica.note_outcome(env, stores, &self.shared.failed_syncs, result.is_err());
             match result {
@@ -101,9 +101,9 @@ impl Durability {
         let open = self
             .has_redis_replicas()
             .then(|| stores.redis_feed().lock_current())??;
-        let is_due = |of: &RedisReplica| {
-            open.feed.has_output(of.connection.0)
-                && of
+        let is_due = |replica: &RedisReplica| {
+            open.feed.has_output(replica.connection.0)
+                && replica
                     .session(clients)
                     .is_none_or(|session| room_bytes(session) > 0)
         };
@@ -126,7 +126,7 @@ impl RedisReplica {
     fn session<'a>(&self, clients: &'a Clients) -> Option<&'a Session> {
         clients
             .session(self.slot)
-            .filter(|of| of.id == self.connection)
+            .filter(|session| session.id == self.connection)
     }
 
     /// Records the outcome of the replica's full sync, once that is known.

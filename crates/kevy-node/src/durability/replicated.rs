@@ -145,7 +145,7 @@ impl Log {
             && self
                 .replicated
                 .as_ref()
-                .is_some_and(|of| !of.has_abandoned())
+                .is_some_and(|replicated| !replicated.has_abandoned())
         {
             self.note_replicated(env, (lease, None), |_, _| 0);
         }

@@ -2,7 +2,7 @@
 
 use super::{Durability, SaveKind};
 use crate::base::{Env, NodeEvent};
-use kevy_log::{DiskOperation, DiskResult, Scrub, ScrubNews};
+use kevy_log::{DiskOperation, DiskResult, Scrub, ScrubEvent};
 use parking_lot::Mutex;
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ impl Durability {
         let mut log = self.shared.log.lock();
         let journal = log.as_ref().map(|log| &log.journal);
         let news = scrub.handle(journal, result);
-        if let ScrubNews::Damaged(damage) = &news {
+        if let ScrubEvent::Damaged(damage) = &news {
             env.emit(NodeEvent::DamageFound);
             tracing::error!(
                 "The scrub has found damage: {damage}. The file is replaced from memory. Check the disk"
@@ -104,7 +104,7 @@ impl Durability {
         }
         let mut report = self.shared.scrubs.lock();
         report.read_bytes += result.as_ref().map_or(0, |bytes| bytes.len() as u64);
-        report.damaged_files += u64::from(matches!(news, ScrubNews::Damaged(_)));
+        report.damaged_files += u64::from(matches!(news, ScrubEvent::Damaged(_)));
         if !*is_damaged && journal.is_some_and(|journal| scrub.needs_snapshot(journal)) {
             *is_damaged = true;
             report.is_damaged = true;
@@ -112,7 +112,7 @@ impl Durability {
                 log.journal.retain_no_present_segment();
             }
         }
-        if news == ScrubNews::Passed {
+        if news == ScrubEvent::Passed {
             report.passes += 1;
             scrub.pause(PAUSE_BYTES);
         }

@@ -200,8 +200,8 @@ impl Durability {
 
     /// Makes this shard poll the log, after it has collected commits or a disk operation has completed.
     #[inline]
-    pub(crate) fn attend_log(&mut self) {
-        self.is_attending = true;
+    pub(crate) fn note_log_work(&mut self) {
+        self.has_log_work = true;
     }
 
     /// Leaves the commits so far to the shard whose write is under way; false if there is none. They could not be written before it
@@ -220,11 +220,11 @@ impl Durability {
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
         // The shard that used the log last starts its next write or sync, because shard 0 may be in a slow command.
-        if !(self.is_owner || self.is_attending || self.log_deadline.is_some_and(|at| at <= now)) {
+        if !(self.is_owner || self.has_log_work || self.log_deadline.is_some_and(|at| at <= now)) {
             return None;
         }
         self.log_deadline = None;
-        self.is_attending = false;
+        self.has_log_work = false;
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
@@ -240,7 +240,7 @@ impl Durability {
                 self.shared.log.writer.fetch_max(WRITING, SeqCst);
             }
             log.operations += 1;
-            self.is_attending = true;
+            self.has_log_work = true;
         } else if self.is_owner {
             self.log_deadline = log.disk_deadline();
         } else {

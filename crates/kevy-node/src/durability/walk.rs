@@ -111,7 +111,7 @@ pub(super) struct Walker {
 
 /// One turn's share of a walk.
 #[derive(Debug)]
-pub(crate) struct Stint {
+pub(crate) struct WalkBudget {
     began: Instant,
     time: Duration,
     steps_left: usize,
@@ -251,10 +251,10 @@ impl Durability {
 
     /// Computes the snapshot's time budget for this turn. It grows with the length of turns, so that load cannot starve
     /// the snapshot. `served` changes whenever the shard works for a client.
-    pub(crate) fn begin_stint(&mut self, env: &Env, served: u64) -> Stint {
+    pub(crate) fn begin_stint(&mut self, env: &Env, served: u64) -> WalkBudget {
         let cycle = TIME_PER_TURN * (1 + REST_FACTOR);
         let stretch = (self.walker.last_turn.div_duration_f32(cycle) as u32).clamp(1, STRETCH_MAX);
-        Stint {
+        WalkBudget {
             is_idle: std::mem::replace(&mut self.walker.served, served) == served,
             began: env.clock(),
             time: TIME_PER_TURN * stretch,
@@ -267,7 +267,7 @@ impl Durability {
         &mut self,
         env: &mut Env,
         stores: &mut Stores,
-        stint: &mut Stint,
+        walk_budget: &mut WalkBudget,
     ) -> bool {
         let (shared, walker, store) = (&self.shared.walk, &mut self.walker, stores.own());
         let (used_bytes, mut queue) = (store.keyspace.used_bytes(), shared.queue.lock());
@@ -311,12 +311,17 @@ impl Durability {
             compressor = compressor.or_else(Compressor::new);
             compressor
                 .iter_mut()
-                .for_each(|of| of.compress(&mut effects, env.id(), env.shards()));
+                .for_each(|compressor| compressor.compress(&mut effects, env.id(), env.shards()));
         }
         walker.compressor = compressor.filter(|_| is_running);
         shared.add(number, effects, progress);
         env.wake(ShardId(0));
-        is_running && walker.pace(env, stint, purpose == Purpose::File && !stint.is_idle)
+        is_running
+            && walker.pace(
+                env,
+                walk_budget,
+                purpose == Purpose::File && !walk_budget.is_idle,
+            )
     }
 }
 
@@ -330,19 +335,19 @@ impl Walker {
     }
 
     /// Counts a step. Returns whether this turn's budget allows another.
-    fn pace(&mut self, env: &Env, stint: &mut Stint, rests: bool) -> bool {
+    fn pace(&mut self, env: &Env, walk_budget: &mut WalkBudget, rests: bool) -> bool {
         let clock = env.clock();
-        let took = clock.saturating_since(stint.began);
+        let took = clock.saturating_since(walk_budget.began);
         // The rest is capped: a step that drains many buffered values is slow, and as many would pile up again during
         // an equally long rest.
-        let rest = took.min(2 * stint.time) * REST_FACTOR;
-        self.due = Some(if rests && took >= stint.time {
+        let rest = took.min(2 * walk_budget.time) * REST_FACTOR;
+        self.due = Some(if rests && took >= walk_budget.time {
             clock + rest
         } else {
             Instant::default()
         });
-        stint.steps_left -= 1;
-        took < stint.time && stint.steps_left > 0
+        walk_budget.steps_left -= 1;
+        took < walk_budget.time && walk_budget.steps_left > 0
     }
 }
 

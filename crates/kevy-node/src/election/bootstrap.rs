@@ -10,7 +10,7 @@ use kevy_proto::time::Instant;
 
 /// After a group goes back from scopes to elections, the last primary may have writes that no other member has: it
 /// accepted them until its lease ended. The others wait for it for this multiple of `down_after`.
-const TAKE_BACK_PATIENCE: u32 = 12;
+const TAKE_BACK_TIMEOUT: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Bootstrap {
@@ -109,7 +109,7 @@ impl Elector {
         if epoch > Epoch(0) {
             bootstrap.branches.clear();
             bootstrap.unrelated.clear();
-            let patience = self.group.peers().config().timing.down_after * TAKE_BACK_PATIENCE;
+            let patience = self.group.peers().config().timing.down_after * TAKE_BACK_TIMEOUT;
 
             bootstrap.taken_back = bootstrap
                 .taken_back

@@ -5,7 +5,7 @@ use super::report::publish;
 use super::{Context, Elector};
 use crate::base::Caller;
 use crate::group::FailoverState;
-use crate::replication::{Replication, RoleWish, ShardMessage};
+use crate::replication::{Replication, RoleRequest, ShardMessage};
 use kevy_elect::{Effect, Member};
 use kevy_proto::domain::{RoleName, Successor};
 use kevy_proto::election::NodeId;
@@ -16,7 +16,7 @@ use std::time::Duration;
 const NO_MEMBER: &str =
     "ERR FAILOVER target HOST and PORT is not another member of [cluster] peers.";
 const PROBE_EVERY: Duration = Duration::from_millis(5);
-const SICK_TARGET: &str =
+const UNHEALTHY_TARGET: &str =
     "ERR the disk of the FAILOVER target is full, failing or hung, or a command there is stuck";
 /// How long a shutdown waits for the follower it has chosen before it chooses again.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(500);
@@ -77,8 +77,8 @@ impl Elector {
         timeout: Duration,
     ) {
         let index = self.membership.index_of(&id);
-        if index.is_some_and(|at| self.discovery.is_sick(at)) {
-            return cx.replication.refuse_change(caller, SICK_TARGET);
+        if index.is_some_and(|at| self.discovery.is_unhealthy(at)) {
+            return cx.replication.refuse_change(caller, UNHEALTHY_TARGET);
         }
         (cx.replication).begin_to_give(cx.env, Some(caller), id, address, timeout);
     }
@@ -99,7 +99,7 @@ impl Elector {
     fn followers(&self) -> impl Iterator<Item = (Instant, kevy_proto::domain::Position, NodeId)> {
         let would_stand = |index: &usize| {
             self.status(*index)
-                .is_some_and(|status| status.wishes.priority.is_some())
+                .is_some_and(|status| status.preferences.priority.is_some())
         };
         let able = self
             .members()
@@ -131,7 +131,7 @@ impl Elector {
         &self,
         cx: &mut Context<'_>,
         caller: Caller,
-        wish: &RoleWish,
+        role_request: &RoleRequest,
         (host, port): (&str, u16),
         timeout: Duration,
     ) {
@@ -148,7 +148,8 @@ impl Elector {
             Some(id) => self.give_to(cx, caller, id, format!("{host}:{port}"), timeout),
             // `ROLE` prints addresses that `peers` need not have.
             None if cx.replication.has_replica_at(cx.env, host, port) => {
-                cx.replication.ask_for_member_name(cx.env, caller, wish);
+                cx.replication
+                    .ask_for_member_name(cx.env, caller, role_request);
             }
             None => cx.replication.refuse_change(caller, NO_MEMBER),
         }
@@ -185,7 +186,7 @@ impl Elector {
         });
         if !self.leads() && self.primary().is_some() {
             Succession::Complete
-        } else if reachable().any(|at| quorum.is_voter(at) && !self.discovery.is_sick(at))
+        } else if reachable().any(|at| quorum.is_voter(at) && !self.discovery.is_unhealthy(at))
             && quorum.is_met(reachable())
         {
             Succession::Possible
@@ -268,7 +269,7 @@ impl Elector {
 
     /// Asks the followers how far they are. They answer a heartbeat that invites somebody at once.
     fn probe(&mut self, invited: NodeId, since: Instant, now: Instant) {
-        self.domain_mut().local_mut().wishes.invited = Some(invited);
+        self.domain_mut().local_mut().preferences.invited = Some(invited);
         self.group.probe(since, now);
     }
 
@@ -308,7 +309,7 @@ impl Elector {
     /// Ends a hand-over. If this node is still the primary, it accepts writes again.
     fn end_handover(&mut self, cx: &mut Context<'_>, handover: &Handover, done: bool) {
         self.abort_handover();
-        self.domain_mut().local_mut().wishes.invited = None;
+        self.domain_mut().local_mut().preferences.invited = None;
         publish(
             cx.env,
             &Effect::HandoverEnded {

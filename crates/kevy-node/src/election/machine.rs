@@ -143,7 +143,7 @@ impl Elector {
             before.is_some()
         };
         let position = Some(position_of(before.unwrap_or(self.position)));
-        let best = self.misplaced.and_then(|of| of.best);
+        let best = self.misplaced.and_then(|misplaced| misplaced.best);
         let is_voter = self.members().quorum().is_voter(self.members().own());
         let local = self.group.domain_mut(0).0.local_mut();
         local.copies = Regions::uniform(
@@ -158,6 +158,6 @@ impl Elector {
             position,
             self.is_held || self.hidden_at.is_some() || best.is_some() || !is_voter,
         );
-        (local.wishes.priority, local.wishes.follows) = (Some(0), true);
+        (local.preferences.priority, local.preferences.follows) = (Some(0), true);
     }
 }

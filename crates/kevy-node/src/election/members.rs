@@ -21,12 +21,12 @@ impl Elector {
             self.domain_mut().resign();
         }
         let members = self.identity.members();
-        if !members.staying().eq(self.told_voters.iter().copied()) {
-            self.told_voters = members.staying().collect();
-            cx.env.voters().clone_from(&self.told_voters);
-            self.told_lease = self.lease_end();
+        if !members.staying().eq(self.reported_voters.iter().copied()) {
+            self.reported_voters = members.staying().collect();
+            cx.env.voters().clone_from(&self.reported_voters);
+            self.reported_lease = self.lease_end();
             cx.replication
-                .tell_shards(ShardMessage::Lease(self.told_lease));
+                .tell_shards(ShardMessage::Lease(self.reported_lease));
         }
     }
 }

@@ -16,13 +16,13 @@ mod bootstrap;
 mod connections;
 mod discovery;
 mod handover;
+mod health;
 mod machine;
 mod members;
 mod misplaced;
 mod partial_sync;
 mod redis_link;
 mod report;
-mod sickness;
 mod state;
 mod steps;
 
@@ -112,8 +112,8 @@ pub(crate) struct Elector {
     /// This member sends no heartbeats, so that a member with a healthy disk takes over.
     is_yielding: bool,
     /// The end of the lease as last sent to the shards.
-    told_lease: Option<Instant>,
-    told_voters: Vec<NodeId>,
+    reported_lease: Option<Instant>,
+    reported_voters: Vec<NodeId>,
     /// The change count of the keep-alive contacts when they were last read.
     contacts_seen: u64,
     discovery: Discovery,
@@ -165,7 +165,7 @@ impl Elector {
         };
         let (ballot, misplaced) = machine::recall(env, memory, is_lost, &membership);
         let mut identity = Identity::new(membership.clone(), timing.down_after, entropy);
-        identity.set_owner(misplaced.map_or(membership.own().id, |of| of.owner));
+        identity.set_owner(misplaced.map_or(membership.own().id, |misplaced| misplaced.owner));
 
         if let Some(warning) = membership.warning() {
             tracing::warn!("[cluster] {warning}");
@@ -199,8 +199,8 @@ impl Elector {
             hidden_at: None,
             handover: None,
             is_yielding: false,
-            told_lease: None,
-            told_voters: Vec::new(),
+            reported_lease: None,
+            reported_voters: Vec::new(),
             contacts_seen: 0,
         })
     }
@@ -223,7 +223,7 @@ impl Elector {
         if self.identity.is_due(now) {
             self.drive_members(cx, now);
         }
-        self.drive_sickness(cx, cx.env.is_sick() || self.identity.is_sick(now));
+        self.drive_health(cx, cx.env.is_unhealthy() || self.identity.is_unhealthy(now));
         self.has_news |= self.advance_at <= now || self.handover.is_some();
         loop {
             if std::mem::take(&mut self.has_news) {
@@ -286,8 +286,8 @@ impl Elector {
 
     fn tell_lease(&mut self, cx: &mut Context<'_>) {
         let end = self.lease_end();
-        if end != self.told_lease {
-            self.told_lease = end;
+        if end != self.reported_lease {
+            self.reported_lease = end;
             let leases = end.map(|_| ((0, self.domain().term()), self.domain().lease()));
             cx.env
                 .keep_alives()

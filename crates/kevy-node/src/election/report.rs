@@ -150,7 +150,7 @@ impl Elector {
             (
                 "election_directory_of",
                 self.misplaced
-                    .map(|of| of.owner.to_string())
+                    .map(|misplaced| misplaced.owner.to_string())
                     .unwrap_or_default(),
             ),
             (

@@ -4,7 +4,7 @@ use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
 use crate::durability::Log;
 use crate::group::NOT_PRIMARY;
-use crate::replication::{ELECTED, NodeMessage, Notice, Replication, RoleWish};
+use crate::replication::{ELECTED, NodeMessage, Notice, Replication, RoleRequest};
 use kevy_proto::election::ShardPosition;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::ErrorReply;
@@ -71,39 +71,44 @@ impl ElectionState {
     }
 
     /// A client wants the role of this member to change.
-    pub(crate) fn request_role(&mut self, cx: &mut Context<'_>, caller: Caller, wish: &RoleWish) {
-        match (wish, self.elector.as_deref_mut()) {
+    pub(crate) fn request_role(
+        &mut self,
+        cx: &mut Context<'_>,
+        caller: Caller,
+        role_request: &RoleRequest,
+    ) {
+        match (role_request, self.elector.as_deref_mut()) {
             (
-                RoleWish::FailOver {
+                RoleRequest::FailOver {
                     host,
                     port,
                     timeout,
                 },
                 Some(elector),
             ) if !cx.replication.is_replica() => {
-                elector.fail_over(cx, caller, wish, (host, *port), *timeout);
+                elector.fail_over(cx, caller, role_request, (host, *port), *timeout);
             }
-            (RoleWish::FailOver { .. }, _) => cx.replication.refuse_change(caller, NOT_PRIMARY),
-            (RoleWish::Abort, elector) => {
+            (RoleRequest::FailOver { .. }, _) => cx.replication.refuse_change(caller, NOT_PRIMARY),
+            (RoleRequest::Abort, elector) => {
                 if elector.is_some_and(Elector::abort_handover) {
                     cx.replication.reply(caller, Ok(()));
                 } else {
                     cx.replication.abort_failover(caller);
                 }
             }
-            (RoleWish::Follow { .. } | RoleWish::Lead, Some(elector))
+            (RoleRequest::Follow { .. } | RoleRequest::Lead, Some(elector))
                 if elector.leads()
                     && !cx.replication.is_replica()
-                    && (*wish != RoleWish::Lead || cx.replication.follows_redis()) =>
+                    && (*role_request != RoleRequest::Lead || cx.replication.follows_redis()) =>
             {
                 if elector.is_changing_role(cx.replication) {
                     let busy = "ERR another role change is in progress";
                     cx.replication.refuse_change(caller, busy);
                 } else {
-                    cx.replication.request_role(cx.env, caller, wish);
+                    cx.replication.request_role(cx.env, caller, role_request);
                 }
             }
-            (RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided, _) => {
+            (RoleRequest::Follow { .. } | RoleRequest::Lead | RoleRequest::Decided, _) => {
                 let text = format!("ERR {ELECTED}. Only the primary can follow a Redis");
                 cx.replication
                     .reply(caller, Err(ErrorReply::Other(text.into())));

@@ -29,7 +29,7 @@ pub(crate) use control::restart::Restart;
 pub use control::shared::Shared;
 pub use control::summary::Summary;
 pub use control::{Control, observation, query, restart};
-pub(crate) use control::{ControlMessage, ControlRequest, KeepPhase, KeepRequest};
+pub(crate) use control::{ControlMessage, ControlRequest, DirectoryPhase, DirectoryRequest};
 pub use parse::command_table;
 pub(crate) use parse::command_table::CommandTable;
 pub use run::blocking::AWAITED_KEYS_PER_CONNECTION;
@@ -86,10 +86,10 @@ pub(crate) struct Exec {
     /// The running script is slow.
     is_busy: bool,
     /// The shard is serving clients from within a slow script, or while it waits for one.
-    is_attending: bool,
+    is_serving_while_busy: bool,
     /// The planned command runs here even if it came to the port of another shard.
     serves_all_slots: bool,
-    attendant: scripting::busy::Attendant,
+    busy_handler: scripting::busy::BusyHandler,
 }
 
 impl Exec {
@@ -100,7 +100,7 @@ impl Exec {
 
     /// Frees the buffers that a request with many keys has grown.
     pub(crate) fn release_buffers(&mut self) {
-        if !self.is_busy && !self.is_attending {
+        if !self.is_busy && !self.is_serving_while_busy {
             self.plan = kevy_engine::executor::Plan::default();
             self.unit.wanted.sort_unstable();
             self.unit.wanted.dedup();
@@ -119,7 +119,7 @@ impl Exec {
     /// Panics if an invariant is broken.
     pub(crate) fn check(&self) {
         assert!(
-            !self.is_busy && !self.is_attending,
+            !self.is_busy && !self.is_serving_while_busy,
             "a script runs within one turn"
         );
         assert!(

@@ -102,7 +102,7 @@ impl Shard {
             output_end: session.replies.len_bytes() + SLICE_BYTES,
         };
         while session.state == State::Open && position < input.len() {
-            if self.is_over(slice, session) && !self.exec.is_attending {
+            if self.is_over(slice, session) && !self.exec.is_serving_while_busy {
                 self.end_slice(session);
                 break;
             }
@@ -161,7 +161,7 @@ impl Shard {
     fn begin_input(&mut self, session: &mut Session) {
         session.routed_requests = session.client.requests;
         self.metrics.start_stopwatch(&self.env);
-        if !self.exec.is_attending {
+        if !self.exec.is_serving_while_busy {
             self.stores.release();
             self.advance_time_to(self.metrics.last_reading());
         }
@@ -170,7 +170,7 @@ impl Shard {
     #[inline]
     fn end_input(&mut self, session: &mut Session) {
         self.count_direct(session);
-        if !self.exec.is_attending {
+        if !self.exec.is_serving_while_busy {
             self.stores.release();
         }
         if self.metrics.has_unsettled() {

@@ -32,22 +32,22 @@ impl Change {
     /// The channels and messages that a Sentinel publishes for it.
     pub(crate) fn events(&self, service: &str) -> Vec<(&'static str, String)> {
         let (old, new) = (self.before.master(), self.after.master());
-        let instance = |of: &MemberView, master: &MemberView| {
-            let (host, port) = (&of.host, of.port);
-            if of.id == master.id {
+        let instance = |member: &MemberView, master: &MemberView| {
+            let (host, port) = (&member.host, member.port);
+            if member.id == master.id {
                 format!("master {service} {host} {port}")
             } else {
                 let master = format!("{service} {} {}", master.host, master.port);
-                format!("slave {} {host} {port} @ {master}", of.address())
+                format!("slave {} {host} {port} @ {master}", member.address())
             }
         };
         let pairs = self.before.members.iter().zip(&self.after.members);
         let changed = pairs.filter(|(was, is)| was.is_up != is.is_up && !is.is_embedded);
         let mut events: Vec<_> = changed
-            .map(|(_, of)| {
+            .map(|(_, member)| {
                 (
-                    if of.is_up { "-sdown" } else { "+sdown" },
-                    instance(of, old),
+                    if member.is_up { "-sdown" } else { "+sdown" },
+                    instance(member, old),
                 )
             })
             .collect();
@@ -58,7 +58,7 @@ impl Change {
                 events.push(("+switch-master", text));
             }
             let replicas = self.after.replicas();
-            events.extend(replicas.map(|of| ("+slave", instance(of, new))));
+            events.extend(replicas.map(|replica| ("+slave", instance(replica, new))));
         }
         events
     }

@@ -170,11 +170,16 @@ impl GroupView {
         let master = self.master().id;
         self.members
             .iter()
-            .filter(move |of| of.id != master && !of.is_embedded && !of.is_removed)
+            .filter(move |member| member.id != master && !member.is_embedded && !member.is_removed)
     }
 
     pub(crate) fn quorum(&self) -> usize {
-        self.members.iter().filter(|of| !of.is_removed).count() / 2 + 1
+        self.members
+            .iter()
+            .filter(|member| !member.is_removed)
+            .count()
+            / 2
+            + 1
     }
 }
 

@@ -305,7 +305,10 @@ impl Stats {
             return;
         }
         // A script chooses its own code, which becomes part of a field's name in `INFO`.
-        let code = code.replace(|of: char| of.is_control() || "#:".contains(of), "_");
+        let code = code.replace(
+            |character: char| character.is_control() || "#:".contains(character),
+            "_",
+        );
         if self.errors.len() < MAX_ERROR_CODES || self.errors.contains_key(&code) {
             *self.errors.entry(code).or_default() += 1;
         }
@@ -385,7 +388,8 @@ impl Stats {
 
     /// Takes a sample of a log that is durable up to `stable` and ends at `end`, once a cron.
     pub(crate) fn sample_log(&mut self, now: Instant, stable: u64, end: u64) {
-        self.unsynced.take_if(|(of, _)| *of <= stable || *of > end);
+        self.unsynced
+            .take_if(|(position, _)| *position <= stable || *position > end);
         if stable < end {
             self.unsynced.get_or_insert((end, now));
         }

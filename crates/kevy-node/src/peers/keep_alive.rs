@@ -46,9 +46,12 @@ impl KeepAliveLinks {
         let now = env.now().monotonic;
         env.set_stuck(self.shared.is_stuck(now));
         while let Some(index) = self.shared.poll_connect(now) {
-            let table = env.router().map(|of| of.membership()).or(env.membership());
+            let table = env
+                .router()
+                .map(|router| router.membership())
+                .or(env.membership());
             let member = table.map(|table| &table.members()[index]);
-            let address = member.map(|of| format!("{}:{}", of.host, of.elect_port));
+            let address = member.map(|member| format!("{}:{}", member.host, member.elect_port));
             self.connects
                 .extend(address.map(|address| (KEEP_ALIVE | index as u64, address)));
         }

@@ -135,7 +135,9 @@ impl Replication {
     /// Logs entries, which count as applied from now on. Returns the epoch that their readers wait for.
     pub(crate) fn log_entries(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) -> u64 {
         self.apply_at = None;
-        let received = entries.iter().map(|of| (&of.payload, of.requests()));
+        let received = entries
+            .iter()
+            .map(|entry| (&entry.payload, entry.requests()));
         let epoch = cx.log.log_received(cx.env, cx.stores, received);
         for entry in entries {
             // Keep the entries in the backlog, in case this node becomes a primary.

@@ -140,7 +140,10 @@ impl Replication {
     /// The fields of `INFO` that tell where the backlog is.
     pub(super) fn backlog_fields(&self) -> [(&'static str, String); 5] {
         let in_memory = self.source.backlog().held_bytes() as u64;
-        let (first, on_disk) = self.disk.range.map_or((0, 0), |of| (of.first, of.bytes));
+        let (first, on_disk) = self
+            .disk
+            .range
+            .map_or((0, 0), |range| (range.first, range.bytes));
         [
             ("repl_backlog_histlen", on_disk.max(in_memory)),
             ("repl_backlog_memory_bytes", in_memory),

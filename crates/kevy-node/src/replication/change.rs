@@ -13,7 +13,7 @@ mod answer;
 
 use super::events::{Event, Notice};
 use super::messages::{NodeMessage, ShardMessage};
-use super::requests::RoleWish;
+use super::requests::RoleRequest;
 use super::upstream::Upstream;
 use super::{Context, Replication};
 use crate::base::{Caller, Env};
@@ -45,7 +45,7 @@ pub enum Fence {
 /// A change under way.
 #[derive(Debug)]
 pub(super) struct Change {
-    pub(super) wish: RoleWish,
+    pub(super) role_request: RoleRequest,
     /// The client that waits for the change; `None` if the election or the finder began it.
     pub(super) caller: Option<Caller>,
     pub(super) step: Step,
@@ -115,7 +115,7 @@ impl Replication {
     pub(crate) fn begin_decided_change(&mut self, next: Next) {
         let step = self.stop_for(next, Fence::Deposed);
         self.node.change = Some(Change {
-            wish: RoleWish::Decided,
+            role_request: RoleRequest::Decided,
             caller: None,
             step,
             until: None,
@@ -145,7 +145,7 @@ impl Replication {
         let next = Next::GiveTo(member);
         let (left, until) = (env.shards(), env.now().monotonic + timeout);
         self.node.change = Some(Change {
-            wish: RoleWish::Decided,
+            role_request: RoleRequest::Decided,
             caller,
             step: Step::Holding { left, next, to },
             until: Some(until),
@@ -160,7 +160,7 @@ impl Replication {
 
     pub(crate) fn failover_state(&self) -> Option<FailoverState> {
         let change = self.change()?;
-        let is_failover = matches!(change.wish, RoleWish::FailOver { .. })
+        let is_failover = matches!(change.role_request, RoleRequest::FailOver { .. })
             || matches!(&change.step, Step::Holding { next, .. } | Step::Fencing(next)
                 if matches!(next, Next::GiveTo(_)));
         is_failover.then_some(match change.step {
@@ -220,11 +220,11 @@ impl Replication {
         let Some(change) = self.change_mut() else {
             return;
         };
-        match (change.step.clone(), message, &change.wish) {
+        match (change.step.clone(), message, &change.role_request) {
             (
                 Step::Fencing(Next::Follow(upstream, _)),
                 NodeMessage::Quiesced,
-                &RoleWish::FailOver { port, .. },
+                &RoleRequest::FailOver { port, .. },
             ) => {
                 change.step = Step::HandingOver(upstream);
                 self.take_next(ShardMessage::HandOver(port));
@@ -233,7 +233,7 @@ impl Replication {
             (
                 Step::HandingOver(upstream),
                 NodeMessage::HandedOver,
-                RoleWish::FailOver { host, port, .. },
+                RoleRequest::FailOver { host, port, .. },
             ) => {
                 // Once asked, the target may become primary at any moment, so only its answer can decide the outcome.
                 let address = address(host, *port);
@@ -260,7 +260,7 @@ impl Replication {
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
             Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
-            Next::Lead(epoch) => self.lead_if_sound(cx, epoch),
+            Next::Lead(epoch) => self.lead_if_consistent(cx, epoch),
             Next::Follow(upstream, floor) => self.begin_following(upstream, floor, followed),
             Next::FollowRedis(_) if let Some(why) = self.refusal_to_follow(cx) => {
                 self.fail_change(why);
@@ -288,7 +288,7 @@ impl Replication {
     /// If the node has `followed` another primary, the next one is asked to continue from what is here, provided that this is a state
     /// that a primary had.
     fn begin_following(&mut self, upstream: Upstream, floor: Epoch, followed: bool) {
-        let anew = followed && !self.node.is_sound();
+        let anew = followed && !self.node.serves_consistent_state();
         if followed {
             self.node.restart(anew);
         }
@@ -306,20 +306,20 @@ impl Replication {
         change.is_some_and(|change| matches!(change.step, Step::Stopping { .. }))
     }
 
-    fn lead_if_sound(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
-        if !self.node.is_sound() && epoch == Epoch(0) {
+    fn lead_if_consistent(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
+        if !self.node.serves_consistent_state() && epoch == Epoch(0) {
             self.take_next(ShardMessage::Resume);
             return self.fail_change(INCOMPLETE);
         }
-        if !self.node.is_sound() && !cx.catch_up.has_fetched_all {
+        if !self.node.serves_consistent_state() && !cx.catch_up.has_fetched_all {
             // A voter that the catch-up had given up on has sent data after all, so this node cannot lead.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }
         self.node.restart(false);
-        self.node.leads_when_shown = Some(epoch);
+        self.node.leads_when_readable = Some(epoch);
         self.begin_last_step();
-        self.lead_if_shown(cx);
+        self.lead_if_readable(cx);
     }
 }
 

@@ -78,7 +78,7 @@ pub(super) fn member_at(env: &Env, host: &str) -> Option<NodeId> {
     let mut found = membership
         .members()
         .iter()
-        .filter(|of| of.host.trim_matches(['[', ']']) == host);
+        .filter(|member| member.host.trim_matches(['[', ']']) == host);
     Some(found.next()?.id).filter(|_| found.next().is_none())
 }
 

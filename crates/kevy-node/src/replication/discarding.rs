@@ -82,7 +82,8 @@ impl Replication {
     pub(super) fn note_replacement_by_redis(&self, cx: &mut Context<'_>) {
         let last = self.history().branch_of_entry(self.last_offset());
         let last = last.or(self.history().branches().first());
-        let is_of_redis = last.is_some_and(|of| of.id.0 >> REDIS_BRANCH_SHIFT == REDIS_BRANCH);
+        let is_of_redis =
+            last.is_some_and(|branch| branch.id.0 >> REDIS_BRANCH_SHIFT == REDIS_BRANCH);
         if self.follows_redis() && !is_of_redis && !is_empty(cx) {
             self.shared.discards.note(AsideReason::Unrelated);
         }

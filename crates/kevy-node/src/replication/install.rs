@@ -183,7 +183,8 @@ impl Replication {
 
     /// Replaces the keys with the complete snapshot. All stores are latched, and have counted so many `changes`.
     pub(crate) fn install(&mut self, cx: &mut Context<'_>, changes: u64) {
-        let Some(Install::Complete(position, mut incoming)) = self.install.take().map(|of| *of)
+        let Some(Install::Complete(position, mut incoming)) =
+            self.install.take().map(|install| *install)
         else {
             unreachable!("the install is due");
         };

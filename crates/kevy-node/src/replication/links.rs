@@ -6,7 +6,7 @@ use super::config::member_at;
 use super::discovery::is_probe;
 use super::redis::Redis;
 use super::{Replication, Role};
-use crate::base::{Door, Env, Peer, Slot};
+use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::metrics::Metrics;
 use bytes::{Buf, Bytes};
 use kevy_proto::ids::ShardId;
@@ -188,25 +188,29 @@ impl Replication {
     pub(crate) fn link_connected(&mut self, env: &mut Env, slot: Slot, peer: &Peer) {
         let now = env.now().monotonic;
         let (mut preamble, mut output) = (Preamble::default(), Bytes::new());
-        if let Door::Upstream(number) = peer.door
+        if let ConnectionKind::Upstream(number) = peer.door
             && let Some(request) = self.question_of(number)
         {
             output = request;
         }
         let end = match peer.door {
-            Door::Upstream(number) if is_probe(number) => {
+            ConnectionKind::Upstream(number) if is_probe(number) => {
                 let Some(request) = self.discovery.probe_connected(number, now) else {
                     return env.sockets().close(slot);
                 };
                 output = request;
                 End::Probe(number)
             }
-            Door::Upstream(number) if !output.is_empty() => End::Question(number),
-            Door::Upstream(number) => {
+            ConnectionKind::Upstream(number) if !output.is_empty() => End::Question(number),
+            ConnectionKind::Upstream(number) => {
                 let link = self.links.link_of(number);
                 End::Primary(link.unwrap_or(LinkId(0)))
             }
-            Door::Replication | Door::Main | Door::Shard(_) | Door::Unix | Door::Election => {
+            ConnectionKind::Replication
+            | ConnectionKind::Main
+            | ConnectionKind::Shard(_)
+            | ConnectionKind::Unix
+            | ConnectionKind::Election => {
                 self.links.next_replica += 1;
                 End::Replica(LinkId(self.links.next_replica))
             }

@@ -42,6 +42,8 @@ mod visibility;
 mod waits;
 
 pub use crate::base::ReplicationConfig;
+pub use crate::compat::names::RoleWish;
+pub use crate::compat::names::Standing;
 pub use change::Fence;
 pub(crate) use change::{ELECTED, Next};
 pub(crate) use config::backlog_bytes;
@@ -52,8 +54,8 @@ pub use links::needs_fresh_address;
 pub use messages::{NodeMessage, ShardMessage};
 pub(crate) use redis::{RedisReport, RedisStep};
 pub(crate) use refusal::{LOADING, NOREPLICAS};
-pub use report::{ReplicationReport, Standing};
-pub use requests::RoleWish;
+pub use report::{ReplicationReport, ReportedRole};
+pub use requests::RoleRequest;
 #[doc(hidden)]
 pub use spool::SPOOL_FILE;
 pub(crate) use target::address_of;
@@ -124,7 +126,7 @@ pub(crate) struct Replication {
     pending: VecDeque<Incoming>,
     budget: apply::Budget,
     /// Whether reads are served. They are not while the keys may be inconsistent.
-    is_shown: bool,
+    serves_reads: bool,
     /// The keys may mix two states, until a complete snapshot replaces them.
     is_partially_synced: bool,
     /// The keys match no replication position until a full sync: the log marked it unknown, or an entry could not be applied.
@@ -250,7 +252,7 @@ impl Replication {
             aside: None,
             pending: VecDeque::new(),
             budget: apply::Budget::default(),
-            is_shown: true,
+            serves_reads: true,
             is_partially_synced: false,
             is_diverged: false,
             is_incomplete: false,
@@ -414,7 +416,7 @@ impl Replication {
             );
         }
         assert!(
-            !(self.is_shown && self.is_hidden_everywhere),
+            !(self.serves_reads && self.is_hidden_everywhere),
             "keys are replaced only while nobody reads"
         );
     }

@@ -17,7 +17,7 @@ pub(super) struct Node {
     pub(super) is_syncing: bool,
     pub(super) visibility: Visibility,
     /// The epoch in which to start leading as soon as the node serves reads again.
-    pub(super) leads_when_shown: Option<Epoch>,
+    pub(super) leads_when_readable: Option<Epoch>,
     /// What the node is about to become.
     pub(super) change: Option<Change>,
 }
@@ -25,7 +25,7 @@ pub(super) struct Node {
 impl Node {
     /// The node follows another primary, or none. If `anew`, its keys are to be replaced.
     pub(super) fn restart(&mut self, anew: bool) {
-        (self.is_syncing, self.leads_when_shown) = (false, None);
+        (self.is_syncing, self.leads_when_readable) = (false, None);
         if anew {
             self.begin_sync();
         }
@@ -41,7 +41,7 @@ impl Node {
     }
 
     /// Whether the keys are a consistent state of the primary, and reads are served.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn serves_consistent_state(&self) -> bool {
         !self.is_syncing && self.visibility == Visibility::Shown
     }
 }
@@ -61,14 +61,14 @@ impl Replication {
 
     /// Whether the keys are a consistent state of the primary, and reads are served.
     pub(crate) fn is_consistent(&self) -> bool {
-        self.node.is_sound()
+        self.node.serves_consistent_state()
     }
 
     /// Stops or resumes serving reads. Nothing is acknowledged to the primary in between.
-    fn set_shown(&mut self, is_shown: bool) {
-        self.is_shown = is_shown;
+    fn set_serves_reads(&mut self, serves_reads: bool) {
+        self.serves_reads = serves_reads;
         if let Some(sink) = self.sink_mut() {
-            sink.withhold_acks(!is_shown);
+            sink.withhold_acks(!serves_reads);
         }
         self.events.push(Event::AdmissionChanged);
         self.tell_election(Notice::PositionDue);
@@ -83,7 +83,7 @@ impl Replication {
         match message {
             ShardMessage::Hide => {
                 self.note_replacement_by_redis(cx);
-                self.set_shown(false);
+                self.set_serves_reads(false);
                 cx.env.emit(NodeEvent::Hidden);
                 self.tell_node(NodeMessage::Hidden);
             }
@@ -94,7 +94,7 @@ impl Replication {
             ShardMessage::Settle => self.settle_state(cx),
             ShardMessage::Show => {
                 cx.log.unpin();
-                self.set_shown(true);
+                self.set_serves_reads(true);
                 if let Some(psync) = self.psync_mut() {
                     psync.installed(cx.env.now().monotonic);
                 }

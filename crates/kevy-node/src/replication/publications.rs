@@ -54,12 +54,15 @@ impl Replication {
         let Role::Replica(following) = &mut self.role else {
             return;
         };
-        let shown = following.sink.applied_in_branch().filter(|_| self.is_shown);
+        let shown = following
+            .sink
+            .applied_in_branch()
+            .filter(|_| self.serves_reads);
         let is_early = cx.env.is_mutant(Mutation::EarlyPublication);
         let is_shown = |branch, after: &[u64]| {
             let wanted = after.first().filter(|_| !is_early);
-            shown.is_some_and(|(of, offset)| {
-                of == branch && wanted.is_none_or(|wanted| offset >= *wanted)
+            shown.is_some_and(|(shown_branch, offset)| {
+                shown_branch == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })
         };
         // While a mailbox is full the messages stay in the sink, which has a limit. A later turn

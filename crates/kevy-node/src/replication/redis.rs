@@ -272,7 +272,7 @@ impl Replication {
 
     /// Starts to follow a Redis, once the node has stopped following (if `followed`) or writing.
     pub(super) fn begin_following_redis(&mut self, upstream: Upstream, followed: bool) {
-        let anew = followed && !self.node.is_sound();
+        let anew = followed && !self.node.serves_consistent_state();
         self.node.restart(anew);
         self.begin_last_step();
         tracing::info!("Following the Redis or Valkey at {upstream}");
@@ -350,7 +350,7 @@ impl Replication {
         };
         let mut sink = new_sink(env, position);
         sink.stop();
-        sink.withhold_acks(!self.is_shown);
+        sink.withhold_acks(!self.serves_reads);
         self.role = Role::Replica(Following::of_kevy(sink, Some(upstream.clone())));
     }
 
@@ -412,12 +412,12 @@ impl Replication {
             .as_ref()
             .map(|it| it.status(env.now().monotonic));
         let state = match status.as_ref().map_or("connected", |status| status.state) {
-            "connected" if !self.is_shown && status.is_some() => "sync",
+            "connected" if !self.serves_reads && status.is_some() => "sync",
             state => state,
         };
         let mut link = SinkStatus {
             state,
-            up: state == "connected" && self.is_shown,
+            up: state == "connected" && self.serves_reads,
             syncing: state == "sync",
             ..SinkStatus::default()
         };

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationReport {
     /// The node's role.
-    pub standing: Standing,
+    pub standing: ReportedRole,
     /// The last entry of its stream, or the last that is applied.
     pub offset: u64,
     /// The id of the history branch that the node writes or follows.
@@ -33,7 +33,7 @@ pub struct ReplicationReport {
 
 /// A node's role in replication.
 #[derive(Clone, Debug, Default)]
-pub enum Standing {
+pub enum ReportedRole {
     /// A standalone server, which accepts writes and has no stream.
     #[default]
     Alone,
@@ -52,7 +52,7 @@ pub enum Standing {
     },
 }
 
-impl Standing {
+impl ReportedRole {
     /// The node that is followed: where its clients connect, or its port for replicas as long as nothing else is known.
     pub fn primary(&self) -> Option<(String, u16)> {
         match self {
@@ -76,7 +76,9 @@ impl Replication {
         let now = env.now().monotonic;
         let followed = env.followed().group;
         if !env.elects() && self.is_replica() {
-            election.extend(followed.map(|of| ("master_group_id", of.group().to_string())));
+            election.extend(
+                followed.map(|addressee| ("master_group_id", addressee.group().to_string())),
+            );
         }
         election.splice(..0, self.backlog_fields());
         let source = &self.source;
@@ -84,7 +86,7 @@ impl Replication {
         let max_lag = Duration::from_millis(env.settings().replication.min_replicas_max_lag_ms);
         let (standing, offset) = match &self.role {
             Role::Primary if let Some(link) = self.redis_status(env) => {
-                let standing = Standing::Replica {
+                let standing = ReportedRole::Replica {
                     upstream: self.redis_upstream().cloned(),
                     link,
                     staleness: self.staleness(now),
@@ -92,16 +94,16 @@ impl Replication {
                 };
                 (standing, source.last_offset())
             }
-            Role::Primary => (Standing::Primary, source.last_offset()),
+            Role::Primary => (ReportedRole::Primary, source.last_offset()),
             Role::Replica(following) => {
                 let of_redis = self.redis_status(env);
                 let link = of_redis.unwrap_or_else(|| following.sink.status(now));
                 let offset = link.offset;
-                let standing = Standing::Replica {
+                let standing = ReportedRole::Replica {
                     upstream: following.upstream.clone(),
                     link,
                     staleness: self.staleness(now),
-                    is_shown: self.is_shown,
+                    is_shown: self.serves_reads,
                 };
                 (standing, offset)
             }
@@ -132,7 +134,7 @@ impl ReplicationReport {
         }
         let now = env.now().monotonic;
         let upstream = env.settings().replication.upstream.as_deref();
-        let standing = Standing::Replica {
+        let standing = ReportedRole::Replica {
             upstream: upstream
                 .and_then(|text| by_client_port(text).or_else(|| Upstream::parse(text))),
             link: Sink::new(sink_config(env), None, Rng::from_seed(0), now).status(now),

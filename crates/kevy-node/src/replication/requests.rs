@@ -18,7 +18,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a node is to become.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RoleWish {
+pub enum RoleRequest {
     /// A replica of the node whose clients connect there.
     Follow {
         /// Its name or address.
@@ -45,50 +45,54 @@ pub enum RoleWish {
 
 impl Replication {
     /// A client wants a node without an election to change its role, or an elected primary to follow a Redis or to stop that.
-    pub(crate) fn request_role(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
-        if *wish == RoleWish::Abort {
+    pub(crate) fn request_role(
+        &mut self,
+        env: &mut Env,
+        caller: Caller,
+        role_request: &RoleRequest,
+    ) {
+        if *role_request == RoleRequest::Abort {
             return self.abort_failover(caller);
         }
         let now = env.now().monotonic;
         let is_replica = self.is_replica();
         // The node must not stop following while only a part of a snapshot is loaded.
         let (is_incomplete, follows_redis) = (self.lacks_redis_snapshot(), self.follows_redis());
-        let is_followed =
-            matches!(wish, RoleWish::Follow { host, port } if self.follows_redis_at(host, *port));
+        let is_followed = matches!(role_request, RoleRequest::Follow { host, port } if self.follows_redis_at(host, *port));
         if self.node.change.is_some() {
             return self.refuse_change(caller, "ERR another role change is in progress");
         }
-        let until = match wish {
-            RoleWish::FailOver { timeout, .. } => Some(now + *timeout),
-            RoleWish::Follow { .. } => Some(now + ASK_TIMEOUT),
-            RoleWish::Lead | RoleWish::Abort | RoleWish::Decided => None,
+        let until = match role_request {
+            RoleRequest::FailOver { timeout, .. } => Some(now + *timeout),
+            RoleRequest::Follow { .. } => Some(now + ASK_TIMEOUT),
+            RoleRequest::Lead | RoleRequest::Abort | RoleRequest::Decided => None,
         };
         let change = |step| Change {
-            wish: wish.clone(),
+            role_request: role_request.clone(),
             caller: Some(caller),
             step,
             until,
         };
-        match wish {
-            RoleWish::Lead if !is_replica && !follows_redis => self.reply(caller, Ok(())),
-            RoleWish::Follow { .. } if is_followed => self.reply(caller, Ok(())),
-            RoleWish::Lead if is_incomplete => {
+        match role_request {
+            RoleRequest::Lead if !is_replica && !follows_redis => self.reply(caller, Ok(())),
+            RoleRequest::Follow { .. } if is_followed => self.reply(caller, Ok(())),
+            RoleRequest::Lead if is_incomplete => {
                 let error = ErrorReply::Other(format!("ERR {INCOMPLETE}").into());
                 self.reply(caller, Err(error));
             }
-            RoleWish::Lead => {
+            RoleRequest::Lead => {
                 self.node.change = Some(change(Step::Stopping(Next::Lead(Epoch(0)))));
                 self.take_next(ShardMessage::StopFollowing);
             }
-            RoleWish::FailOver { .. } if is_replica => {
+            RoleRequest::FailOver { .. } if is_replica => {
                 self.refuse_change(caller, NOT_PRIMARY);
             }
-            RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. } => {
+            RoleRequest::Follow { host, port } | RoleRequest::FailOver { host, port, .. } => {
                 self.node.change = Some(change(Step::Asking));
                 let address = address(host, *port);
                 self.ask_node(env, &address, &IDENTIFY);
             }
-            RoleWish::Abort | RoleWish::Decided => {}
+            RoleRequest::Abort | RoleRequest::Decided => {}
         }
     }
 
@@ -121,16 +125,21 @@ impl Replication {
     }
 
     /// Asks the target of a `FAILOVER` which member it is.
-    pub(crate) fn ask_for_member_name(&mut self, env: &mut Env, caller: Caller, wish: &RoleWish) {
+    pub(crate) fn ask_for_member_name(
+        &mut self,
+        env: &mut Env,
+        caller: Caller,
+        role_request: &RoleRequest,
+    ) {
         let now = env.now().monotonic;
-        if let RoleWish::FailOver {
+        if let RoleRequest::FailOver {
             host,
             port,
             timeout,
-        } = wish
+        } = role_request
         {
             self.node.change = Some(Change {
-                wish: wish.clone(),
+                role_request: role_request.clone(),
                 caller: Some(caller),
                 step: Step::Asking,
                 until: Some(now + ASK_TIMEOUT.min(*timeout)),

@@ -134,8 +134,8 @@ impl Replication {
         let (now, shared) = (env.now().monotonic, &self.shared.role);
         let staleness = self.following().map(|_| self.staleness(now));
         if let Some(staleness) = staleness {
-            let nanos = staleness.map_or(0, |of| {
-                now.nanos.saturating_sub(of.as_nanos() as u64).max(1)
+            let nanos = staleness.map_or(0, |staleness| {
+                now.nanos.saturating_sub(staleness.as_nanos() as u64).max(1)
             });
             shared.current_at.store(nanos, Relaxed);
         }
@@ -150,7 +150,7 @@ impl Replication {
             (self.is_replica(), NodeRole::IS_REPLICA),
             (self.follows_redis(), NodeRole::FOLLOWS_REDIS),
             (self.fence.is_some(), NodeRole::IS_FENCED),
-            (!self.is_shown, NodeRole::IS_HIDDEN),
+            (!self.serves_reads, NodeRole::IS_HIDDEN),
             (self.is_incomplete, NodeRole::IS_INCOMPLETE),
             (is_link_down, NodeRole::IS_LINK_DOWN),
             (self.has_halted_link(), NodeRole::IS_HALTED),

@@ -132,7 +132,7 @@ impl Replication {
         let (history, last) = (self.source.history(), self.shard_position());
         let branches = history.branches();
         let branch = history.branch_of_entry(last.offset)?;
-        let is_first = branches.iter().find(|of| of.epoch == last.epoch) == Some(branch);
+        let is_first = branches.iter().find(|branch| branch.epoch == last.epoch) == Some(branch);
         if last.epoch == Epoch(0) || !(is_first || cut_over::is_of_group(branch.id)) {
             return None;
         }
@@ -180,8 +180,9 @@ impl Replication {
         replica.source.follow(address);
         // A repaired copy may lack writes that it has acknowledged.
         let ballot = stored_ballot(cx);
-        let is_incomplete = ballot.is_some_and(|of| of.hollow);
-        replica.is_incomplete = is_incomplete && ballot.is_some_and(|of| of.epoch > Epoch(0));
+        let is_incomplete = ballot.is_some_and(|ballot| ballot.hollow);
+        replica.is_incomplete =
+            is_incomplete && ballot.is_some_and(|ballot| ballot.epoch > Epoch(0));
         let position = position.filter(|position| !is_incomplete || position.offset == 0);
         let mut sink = new_sink(cx.env, position);
         if upstream.is_none() {
@@ -190,7 +191,7 @@ impl Replication {
         replica.restart_discovery(cx.env, upstream.as_ref());
         replica.recall_members(cx.env);
         replica.role = Role::Replica(Following::of_kevy(sink, upstream));
-        replica.is_shown = is_known;
+        replica.serves_reads = is_known;
         replica.is_diverged = is_doubtful;
         replica.events.push(Event::AdmissionChanged);
         replica.log_position(cx.env, cx.log);

@@ -6,13 +6,13 @@ use super::cut_over::group_branch;
 use super::events::{Event, Notice};
 use super::holding::Hold;
 use super::messages::NodeMessage;
-use super::requests::RoleWish;
+use super::requests::RoleRequest;
 use super::target::Target;
 use super::upstream::Upstream;
 use super::{Context, Following, Replication, Role};
 use crate::base::Env;
 use kevy_proto::replication::{Epoch, HistoryId};
-use kevy_replicate::Aim;
+use kevy_replicate::UpstreamFilter;
 
 impl Replication {
     /// Refuses writes from now on, and says when none is under way.
@@ -66,17 +66,17 @@ impl Replication {
         self.abandon_full_sync();
         self.tell_election(Notice::CatchingUp(false));
         tracing::info!("Following {upstream}");
-        let aim = Aim {
+        let upstream_filter = UpstreamFilter {
             floor,
             catch_up: None,
         };
         if self
             .change()
-            .is_some_and(|change| change.wish != RoleWish::Decided)
+            .is_some_and(|change| change.role_request != RoleRequest::Decided)
         {
             self.restart_discovery(cx.env, Some(&upstream));
         }
-        self.become_replica_of(cx.env, upstream, anew, aim);
+        self.become_replica_of(cx.env, upstream, anew, upstream_filter);
         if anew {
             self.hide_partial_sync();
         }
@@ -85,7 +85,13 @@ impl Replication {
         self.tell_node(NodeMessage::Begun);
     }
 
-    fn become_replica_of(&mut self, env: &mut Env, upstream: Upstream, anew: bool, aim: Aim) {
+    fn become_replica_of(
+        &mut self,
+        env: &mut Env,
+        upstream: Upstream,
+        anew: bool,
+        upstream_filter: UpstreamFilter,
+    ) {
         let now = env.now().monotonic;
         self.leave_redis(env);
         self.fence = None;
@@ -99,13 +105,13 @@ impl Replication {
             if !env.elects() {
                 following.sink.forget_upstream();
             }
-            following.sink.set_aim(aim);
+            following.sink.set_upstream_filter(upstream_filter);
             following.sink.retarget(now);
             (following.upstream, following.is_client_port) = (Some(upstream), is_client_port);
             return;
         }
         let mut sink = new_sink(env, self.position());
-        sink.set_aim(aim);
+        sink.set_upstream_filter(upstream_filter);
         self.role = Role::Replica(Box::new(Following {
             sink,
             upstream: Some(upstream),
@@ -135,7 +141,7 @@ impl Replication {
         tracing::info!("Catching up from {upstream}");
         self.tell_election(Notice::CatchingUp(true));
         if let Role::Replica(following) = &mut self.role {
-            following.sink.set_aim(Aim {
+            following.sink.set_upstream_filter(UpstreamFilter {
                 floor: Epoch(0),
                 catch_up: Some(epoch),
             });
@@ -187,7 +193,7 @@ impl Replication {
         self.role = Role::Primary;
         self.fence = None;
         self.hold_for_replicas(cx.env);
-        self.is_shown = true;
+        self.serves_reads = true;
         self.is_partially_synced = false;
         self.is_diverged = false;
         self.is_hidden_everywhere = false;

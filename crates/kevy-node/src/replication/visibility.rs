@@ -121,16 +121,16 @@ impl Replication {
                 Action::Show => {
                     self.tell_election(Notice::Consistent);
                     self.take_next(ShardMessage::Show);
-                    self.lead_if_shown(cx);
+                    self.lead_if_readable(cx);
                 }
             }
         }
     }
 
     /// An elected member opens its epoch only when no crash can roll back what it has fetched.
-    pub(super) fn lead_if_shown(&mut self, cx: &mut Context<'_>) {
-        let is_shown = self.node.visibility == Visibility::Shown;
-        if let Some(epoch) = self.node.leads_when_shown.take_if(|_| is_shown) {
+    pub(super) fn lead_if_readable(&mut self, cx: &mut Context<'_>) {
+        let serves_reads = self.node.visibility == Visibility::Shown;
+        if let Some(epoch) = self.node.leads_when_readable.take_if(|_| serves_reads) {
             let (high, low) = (cx.env.rng().next_u64(), cx.env.rng().next_u64());
             let random = HistoryId(u128::from(high) << 64 | u128::from(low));
             let branch = self.cut_over_branch(cx.env, low).unwrap_or(random);

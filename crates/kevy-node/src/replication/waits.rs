@@ -287,7 +287,8 @@ impl ReplicaWait {
         let followers = |durably| self.followers(progress, durably);
         match self.awaited {
             Awaited::Applied { replicas, offset } => {
-                source.map_or(0, |of| of.acknowledged_by(offset)) + followers(false) >= replicas
+                source.map_or(0, |source| source.acknowledged_by(offset)) + followers(false)
+                    >= replicas
             }
             Awaited::Durable {
                 here,
@@ -298,11 +299,13 @@ impl ReplicaWait {
                 // A log that was switched off meanwhile will sync nothing more.
                 let is_here = !here || log.is_none_or(|log| log.stable() >= position);
                 is_here
-                    && source.map_or(0, |of| of.durable_on(offset)) + followers(true) >= replicas
+                    && source.map_or(0, |source| source.durable_on(offset)) + followers(true)
+                        >= replicas
             }
             // A token of an unknown branch will not be reached, so the wait ends at once.
             Awaited::Reached { branch, offset } => {
-                replication.and_then(|of| of.has_reached(branch, offset)) != Some(false)
+                replication.and_then(|replication| replication.has_reached(branch, offset))
+                    != Some(false)
             }
         }
     }
@@ -319,6 +322,6 @@ impl Replication {
         let at = branches.iter().position(|known| known.id == branch)?;
         // Entries beyond the point where the branch was left are lost.
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
-        (offset <= end).then_some(position.offset >= offset && self.is_shown)
+        (offset <= end).then_some(position.offset >= offset && self.serves_reads)
     }
 }

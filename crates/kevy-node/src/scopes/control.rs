@@ -144,7 +144,7 @@ impl Control {
             return;
         }
         cx.env.note_group_id(self.member.group_id());
-        self.member.set_sick(cx.env.is_sick());
+        self.member.set_unhealthy(cx.env.is_unhealthy());
         self.member.drive(policy(cx), cx.env.clock());
         while let Some(action) = self.member.poll_action() {
             self.carry_out(cx, action);

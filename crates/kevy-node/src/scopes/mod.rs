@@ -31,7 +31,7 @@ use kevy_proto::domain::History;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::time::Instant;
-use kevy_scope::{Exit, Posture, ScopeIndex, Touched, View};
+use kevy_scope::{Exit, ScopeIndex, ScopeRole, Touched, View};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -160,8 +160,8 @@ impl Scoping {
         let Some(view) = &self.view else {
             return Vec::new();
         };
-        let writer = |(scope, _)| match (view.answer_read(scope), view.posture(scope)) {
-            (kevy_scope::Answer::Here, Posture::Elsewhere(writer)) => Some(writer),
+        let writer = |(scope, _)| match (view.answer_read(scope), view.scope_role(scope)) {
+            (kevy_scope::Answer::Here, ScopeRole::Elsewhere(writer)) => Some(writer),
             _ => None,
         };
         self.router.table().iter().filter_map(writer).collect()
@@ -171,8 +171,8 @@ impl Scoping {
     pub(crate) fn copies_for_backup(&self) -> Result<Vec<(&'static str, String)>, ErrorReply> {
         let (view, table) = (self.view.as_ref().ok_or(STARTING)?, self.router.table());
         let copies = table.iter().map(|(scope, row)| {
-            let copy = match (view.answer_read(scope), view.posture(scope)) {
-                (kevy_scope::Answer::Here, Posture::Open) => "open",
+            let copy = match (view.answer_read(scope), view.scope_role(scope)) {
+                (kevy_scope::Answer::Here, ScopeRole::Open) => "open",
                 (kevy_scope::Answer::Here, _) => "complete",
                 _ => "none",
             };
@@ -337,8 +337,8 @@ impl Scoping {
         let mut has_closed = false;
         let mut was_superseded = false;
         for (scope, _) in self.router.table().iter() {
-            let before = self.view.as_ref().map(|view| view.posture(scope));
-            let after = view.posture(scope);
+            let before = self.view.as_ref().map(|view| view.scope_role(scope));
+            let after = view.scope_role(scope);
             let closed_in = &mut self.closed_in[scope.index()];
             if before.is_some_and(writes) && !writes(after) {
                 has_closed = true;
@@ -346,13 +346,13 @@ impl Scoping {
             }
             let held = &mut self.held[scope.index()];
             match after {
-                Posture::Open => *held = true,
-                Posture::FirstWrite | Posture::Fenced => {}
+                ScopeRole::Open => *held = true,
+                ScopeRole::FirstWrite | ScopeRole::Fenced => {}
                 // Until it is known who writes, what was written is not acknowledged without a lease.
-                Posture::Moving(_) if view.is_leased(scope) => {}
-                Posture::Moving(_) | Posture::Elsewhere(_) => {
+                ScopeRole::Moving(_) if view.is_leased(scope) => {}
+                ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
                     // A committed move first appears in the view as a move without a lease.
-                    let is_moved = matches!(after, Posture::Moving(to) if to != own);
+                    let is_moved = matches!(after, ScopeRole::Moving(to) if to != own);
                     was_superseded |= *held && !(is_moved && before == Some(after));
                     *held = false;
                     self.oldest_valid_view = self.oldest_valid_view.max(*closed_in);
@@ -376,6 +376,6 @@ impl Scoping {
     }
 }
 
-fn writes(posture: Posture) -> bool {
-    matches!(posture, Posture::Open | Posture::FirstWrite)
+fn writes(scope_role: ScopeRole) -> bool {
+    matches!(scope_role, ScopeRole::Open | ScopeRole::FirstWrite)
 }

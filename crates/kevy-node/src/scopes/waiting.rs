@@ -5,7 +5,7 @@
 use super::Scoping;
 use kevy_proto::election::NodeId;
 use kevy_proto::time::Instant;
-use kevy_scope::{Answer, Posture, ScopeIndex, View};
+use kevy_scope::{Answer, ScopeIndex, ScopeRole, View};
 use std::time::Duration;
 
 /// How long requests wait for one change of writer.
@@ -51,21 +51,21 @@ impl Scoping {
         waits.latest = Change::default();
         for (scope, _) in table.iter() {
             let change = &mut waits.scopes[scope.index()];
-            let before = self.view.as_ref().map(|view| view.posture(scope));
-            match (before, view.posture(scope)) {
-                (Some(Posture::Moving(_)), Posture::Moving(_)) => {}
-                (_, Posture::Moving(_) | Posture::FirstWrite) => {
+            let before = self.view.as_ref().map(|view| view.scope_role(scope));
+            match (before, view.scope_role(scope)) {
+                (Some(ScopeRole::Moving(_)), ScopeRole::Moving(_)) => {}
+                (_, ScopeRole::Moving(_) | ScopeRole::FirstWrite) => {
                     change.waits_until = now + WAIT_LIMIT;
                 }
-                (Some(Posture::Moving(to)), Posture::Elsewhere(_)) if to != own => {
+                (Some(ScopeRole::Moving(to)), ScopeRole::Elsewhere(_)) if to != own => {
                     change.passes_on_until = now + PASS_ON_FOR;
                     change.waits_until = change.passes_on_until;
                     waits.awaits_disconnect |= table.unscoped() == Some(scope);
                 }
-                (_, Posture::Elsewhere(_)) => {
+                (_, ScopeRole::Elsewhere(_)) => {
                     change.waits_until = change.waits_until.min(change.passes_on_until);
                 }
-                (_, Posture::Open | Posture::Fenced) => *change = Change::default(),
+                (_, ScopeRole::Open | ScopeRole::Fenced) => *change = Change::default(),
             }
             let latest = &mut waits.latest;
             latest.waits_until = latest.waits_until.max(change.waits_until);
@@ -115,7 +115,8 @@ impl Scoping {
             };
             if answer == Answer::Fenced {
                 // The lease may only have lapsed during a slow command, so the request waits briefly for its renewal.
-                return now < self.waits.renewal_until && view.posture(*scope) == Posture::Open;
+                return now < self.waits.renewal_until
+                    && view.scope_role(*scope) == ScopeRole::Open;
             }
             now < self.waits.scopes[scope.index()].waits_until
                 && match answer {
@@ -124,7 +125,7 @@ impl Scoping {
                     Answer::Here | Answer::Fenced => false,
                 }
         })?;
-        Some((scope, view.posture(scope) == Posture::FirstWrite))
+        Some((scope, view.scope_role(scope) == ScopeRole::FirstWrite))
     }
 
     pub(crate) fn note_disconnect(&mut self) {

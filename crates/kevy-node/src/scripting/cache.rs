@@ -101,7 +101,7 @@ impl ScriptCache {
             source_bytes,
         } = &self.kinds[kind]
             && (order.len() > CACHED_SCRIPTS || *source_bytes > CACHED_SCRIPT_BYTES)
-            && let Some(&oldest) = order.values().next().filter(|of| **of != digest)
+            && let Some(&oldest) = order.values().next().filter(|oldest| **oldest != digest)
         {
             self.version += 1;
             self.evictions += 1;

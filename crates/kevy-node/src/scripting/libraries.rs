@@ -77,7 +77,7 @@ impl Scripts {
         } else {
             let all = self.libraries.iter();
             shared.texts = all
-                .map(|(name, of)| (name.to_owned(), of.code.clone()))
+                .map(|(name, library)| (name.to_owned(), library.code.clone()))
                 .collect();
             shared.recent.clear();
         }
@@ -105,8 +105,9 @@ impl Scripts {
             let own = self.libraries.iter().map(|(name, _)| name);
             own.chain(shared.texts.keys().map(String::as_str)).collect()
         };
-        let is_outdated =
-            |name: &&str| shared.texts.get(*name) != self.libraries.get(name).map(|of| &of.code);
+        let is_outdated = |name: &&str| {
+            shared.texts.get(*name) != self.libraries.get(name).map(|library| &library.code)
+        };
         let outdated = names.into_iter().filter(is_outdated);
         let outdated: Vec<_> = outdated
             .map(|name| (name.to_owned(), shared.texts.get(name).cloned()))

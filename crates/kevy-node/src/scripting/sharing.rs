@@ -23,8 +23,11 @@ impl SharedLibraries {
         let after = self.changed_at.get(name).map_or(0, |before| before + 1);
         self.changed_at.insert(name.into(), at.max(after));
         if self.changed_at.len() > self.texts.len() + MAX_DELETED {
-            let deleted = (self.changed_at.iter()).filter(|(of, _)| !self.texts.contains_key(*of));
-            let oldest = deleted.min_by_key(|(_, at)| **at).map(|(of, _)| of.clone());
+            let deleted =
+                (self.changed_at.iter()).filter(|(name, _)| !self.texts.contains_key(*name));
+            let oldest = deleted
+                .min_by_key(|(_, at)| **at)
+                .map(|(name, _)| name.clone());
             self.changed_at.remove(&oldest.unwrap_or_default());
         }
     }
@@ -47,13 +50,13 @@ impl Scripts {
     /// The version of the libraries and the last change of each, unless that version is `known`.
     pub(crate) fn library_changes(&self, known: Option<u64>) -> Option<(u64, Vec<LibraryChange>)> {
         let shared = self.shared.libraries.lock();
-        let deleted = (shared.changed_at.keys()).filter(|of| !shared.texts.contains_key(*of));
+        let deleted = (shared.changed_at.keys()).filter(|name| !shared.texts.contains_key(*name));
         // Deletions first: another library may have taken over the names of their functions.
         let changes = deleted.chain(shared.texts.keys());
         (known != Some(shared.version)).then(|| {
             (
                 shared.version,
-                changes.map(|of| shared.last_change(of)).collect(),
+                changes.map(|name| shared.last_change(name)).collect(),
             )
         })
     }

@@ -3,11 +3,11 @@
 
 use super::tests::{Client, Process, key_on};
 use super::*;
-use crate::host::Door;
+use crate::host::ConnectionKind;
 use kevy_proto::time::UnixMillis;
 
 pub(super) fn connect(process: &mut Process, shard: u16, slot: u32) -> Client {
-    process.connect(shard, slot, Door::Main)
+    process.connect(shard, slot, ConnectionKind::Main)
 }
 
 /// A client that speaks RESP3.

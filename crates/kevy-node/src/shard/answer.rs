@@ -4,7 +4,7 @@ use super::Shard;
 use crate::base::{Caller, Slot};
 use crate::clients::Session;
 use crate::durability::SaveKind;
-use crate::exec::{Answer, ClientFilter, KeepRequest, Query, Summary};
+use crate::exec::{Answer, ClientFilter, DirectoryRequest, Query, Summary};
 use crate::scopes::ScopeRequest;
 use crate::store::ScopeSet;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl Shard {
             _ if query.is_for_node() && self.env.id() != ShardId(0) => Answer::Done,
             Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
-            Query::ChangeRole(wish) => return self.change_role(caller, &wish),
+            Query::ChangeRole(role_request) => return self.change_role(caller, &role_request),
             Query::Scopes(request) => return self.request_of_scopes(caller, request),
             Query::AwaitReplicas(question, until) => {
                 return self.await_replicas(caller, &question, ScopeSet::default(), until);
@@ -118,7 +118,7 @@ impl Shard {
 
     fn save(&mut self, kind: SaveKind, caller: Option<Caller>) {
         if kind == SaveKind::Save && self.durability.saves_dumps() {
-            self.request_job(KeepRequest::Save, caller);
+            self.request_job(DirectoryRequest::Save, caller);
         } else if self
             .with_log(|log, _, _| log.want_snapshot(kind, caller))
             .is_none()
@@ -223,11 +223,9 @@ impl Shard {
             .map(|session| session.slot)
             .collect();
         for &slot in &victims {
-            if self
-                .clients
-                .session(slot)
-                .is_some_and(|of| of.waits_for_shards() && of.awaits_replicas.is_none())
-            {
+            if self.clients.session(slot).is_some_and(|session| {
+                session.waits_for_shards() && session.awaits_replicas.is_none()
+            }) {
                 self.drain_when_answered(slot);
             } else {
                 self.close(slot);

@@ -1,7 +1,7 @@
 //! Dispatches connection events to the component that owns the connection.
 
 use super::{BLOCKED_INPUT_BYTES, Shard};
-use crate::base::{Door, Env, Peer, Slot};
+use crate::base::{ConnectionKind, Env, Peer, Slot};
 use crate::clients::{Session, State};
 use crate::durability::is_of_inquiry;
 use crate::peers::{Opening, Peers, is_of_keep_alive, link_of_number};
@@ -49,12 +49,15 @@ impl Shard {
         if self
             .replication
             .as_deref()
-            .is_some_and(|of| of.is_link(slot))
+            .is_some_and(|replication| replication.is_link(slot))
         {
             Owner::Replication
         } else if let Some(link) = self.peers.link(slot) {
             Owner::Peers(link)
-        } else if self.forwarding().is_some_and(|of| of.is_link(slot)) {
+        } else if self
+            .forwarding()
+            .is_some_and(|forwarding| forwarding.is_link(slot))
+        {
             Owner::Forwarding
         } else {
             Owner::Clients
@@ -110,39 +113,40 @@ impl Shard {
     /// A connection was accepted, or made.
     pub fn handle_connected(&mut self, slot: Slot, peer: Peer) {
         match (&mut self.lifecycle.keep_alive_links, peer.door) {
-            (Some(links), Door::Election) => links.accepted(slot),
-            (Some(links), Door::Upstream(number)) if is_of_keep_alive(number) => {
+            (Some(links), ConnectionKind::Election) => links.accepted(slot),
+            (Some(links), ConnectionKind::Upstream(number)) if is_of_keep_alive(number) => {
                 return links.connected(&mut self.env, slot, number);
             }
             _ => {}
         }
         let taken = match peer.door {
-            Door::Main | Door::Shard(_) | Door::Unix => {
+            ConnectionKind::Main | ConnectionKind::Shard(_) | ConnectionKind::Unix => {
                 return self
                     .clients
                     .add_session(&mut self.env, &mut self.metrics, slot, peer);
             }
-            Door::Replication if self.env.id() != ShardId(0) => {
+            ConnectionKind::Replication if self.env.id() != ShardId(0) => {
                 // Only shard 0 serves replicas. The connection is passed on here, so that hosts need not know that.
                 self.env.sockets().pass_on(slot, ShardId(0), peer);
                 return self.env.sockets().close(slot);
             }
             // Another shard may have answered a client already, so the server counts as started.
-            Door::Election | Door::Replication if self.durability.is_about_to_serve() => {
+            ConnectionKind::Election | ConnectionKind::Replication
+                if self.durability.is_about_to_serve() =>
+            {
                 return self.lifecycle.early_peers.push((slot, peer));
             }
-            Door::Election => {
+            ConnectionKind::Election => {
                 self.with_links(|peers, env, links| peers.connected(env, links, slot, None))
             }
-            Door::Upstream(number) if link_of_number(number).is_some() => {
-                self.with_links(|peers, env, links| {
+            ConnectionKind::Upstream(number) if link_of_number(number).is_some() => self
+                .with_links(|peers, env, links| {
                     peers.connected(env, links, slot, link_of_number(number));
-                })
-            }
-            Door::Upstream(number) if is_of_forwarding(number) => {
+                }),
+            ConnectionKind::Upstream(number) if is_of_forwarding(number) => {
                 return self.with_forwarding(|links, env| links.connected(env, slot, number));
             }
-            Door::Upstream(number) if is_of_inquiry(number) => {
+            ConnectionKind::Upstream(number) if is_of_inquiry(number) => {
                 let (env, clients) = (&mut self.env, &mut self.clients);
                 clients.add_session(env, &mut self.metrics, slot, peer);
                 if !self
@@ -153,9 +157,11 @@ impl Shard {
                 }
                 return;
             }
-            Door::Upstream(_) | Door::Replication => self.with_replication(|replication, cx| {
-                replication.link_connected(cx.env, slot, &peer);
-            }),
+            ConnectionKind::Upstream(_) | ConnectionKind::Replication => {
+                self.with_replication(|replication, cx| {
+                    replication.link_connected(cx.env, slot, &peer);
+                })
+            }
         };
         if taken.is_none() {
             self.env.sockets().close(slot);
@@ -240,7 +246,11 @@ impl Shard {
             Owner::Forwarding => return self.with_forwarding(|links, _| links.sent(slot, count)),
             Owner::Peers(link) => {
                 self.with_control(|control, _| control.sent(link, count));
-                if let Some(elector) = self.election.as_mut().and_then(|of| of.elector_mut()) {
+                if let Some(elector) = self
+                    .election
+                    .as_mut()
+                    .and_then(|election| election.elector_mut())
+                {
                     elector.sent(link, count);
                 }
                 return;
@@ -422,7 +432,7 @@ impl Shard {
             Owner::Replication => {
                 let is_congested = self.durability.is_log_congested();
                 return (self.replication.as_deref_mut())
-                    .is_some_and(|of| of.link_wants_bytes(slot, is_congested));
+                    .is_some_and(|replication| replication.link_wants_bytes(slot, is_congested));
             }
             Owner::Peers(_) | Owner::Forwarding => return true,
         }

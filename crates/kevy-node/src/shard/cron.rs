@@ -41,7 +41,7 @@ impl Shard {
             self.send_libraries_to_members();
         }
         self.abandon_silent_writers();
-        self.drive_departure();
+        self.drive_pending_shutdown();
         self.advance_shutdown();
     }
 

@@ -1,7 +1,7 @@
 //! Keeps the view of the group up to date, and tells clients when the primary changes.
 
 use super::Shard;
-use crate::base::{Caller, Door, Mutation};
+use crate::base::{Caller, ConnectionKind, Mutation};
 use crate::clients::Session;
 use crate::election::Elector;
 use crate::exec::{Answer, ControlMessage};
@@ -59,7 +59,7 @@ impl Shard {
             }
             None if has_primary => {
                 let replication = self.replication.as_ref();
-                replication.is_some_and(|of| of.failover_state().is_some())
+                replication.is_some_and(|replication| replication.failover_state().is_some())
             }
             None => self.clients.has_failover_pause(),
         }
@@ -88,7 +88,11 @@ impl Shard {
                     || session.forwarded.is_off
                     || last == Kind::StepDown
             };
-            if self.clients.session(slot).is_some_and(|of| !is_spared(of)) {
+            if self
+                .clients
+                .session(slot)
+                .is_some_and(|session| !is_spared(session))
+            {
                 self.end_session(slot);
             }
         }
@@ -100,13 +104,13 @@ impl Shard {
         let is_meant = |session: &&Session| {
             session.is_paused()
                 && !session.client.library_name.is_empty()
-                && !matches!(session.peer.door, Door::Shard(_))
+                && !matches!(session.peer.door, ConnectionKind::Shard(_))
         };
         let slots: Vec<_> = self
             .clients
             .sessions()
             .filter(is_meant)
-            .map(|of| of.slot)
+            .map(|session| session.slot)
             .collect();
         slots.into_iter().for_each(|slot| self.end_session(slot));
         // The remaining paused writes are refused, so their clients know that they had no effect.

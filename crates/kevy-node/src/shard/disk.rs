@@ -4,7 +4,7 @@ use super::Shard;
 use crate::election::ElectionState;
 use crate::replication::Replication;
 use crate::scopes::Scoping;
-use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalNews};
+use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 
 /// How often [`Shard::log_all`] runs the queued parts: for the epoch that is closing, for the open one, and for parts that came meanwhile.
@@ -25,7 +25,7 @@ impl Shard {
             .and_then(|elector| elector.poll_ballot(&self.env))
             .or_else(|| control.and_then(|control| control.poll_disk(&self.env, &self.durability)))
             .or_else(|| self.durability.poll_journal(&self.env))
-            .or_else(|| self.lifecycle.keeper.poll_disk())
+            .or_else(|| self.lifecycle.directory_jobs.poll_disk())
             .or_else(|| self.replication.as_mut()?.poll_upstream_file(&self.env))
             .or_else(|| self.replication.as_mut()?.poll_sync_files(&self.env))
             .or_else(|| self.poll_backlog())
@@ -69,15 +69,17 @@ impl Shard {
         } else if task == DiskTask::Load && self.durability.end_backlog_read() {
             self.handle_backlog(result);
         } else if task == DiskTask::Scopes && uses_sync_files {
-            self.with_replication(|of, cx| of.handle_sync_files(cx, result));
+            self.with_replication(|replication, cx| replication.handle_sync_files(cx, result));
         } else if task == DiskTask::Load {
             self.handle_read(&result);
         } else if task == DiskTask::Ballot && !self.env.elects() {
-            self.with_replication(|of, cx| of.handle_upstream_file(cx.env, &result));
+            self.with_replication(|replication, cx| {
+                replication.handle_upstream_file(cx.env, &result)
+            });
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));
         } else if task == DiskTask::Scopes && self.scopes.is_none() {
-            self.handle_keeper_disk(&result);
+            self.handle_directory_job_disk(&result);
         } else if task == DiskTask::Scopes {
             self.with_control(|control, env| control.member().handle_disk(&result, env.clock()));
         } else {
@@ -110,7 +112,7 @@ impl Shard {
         let Some((news, has_changed)) = handled else {
             return;
         };
-        self.durability.attend_log();
+        self.durability.note_log_work();
         if has_changed {
             self.publish_state();
         }
@@ -118,10 +120,10 @@ impl Shard {
             self.env.other_shards().for_each(|id| self.env.wake(id));
         }
         match news {
-            JournalNews::Nothing | JournalNews::Synced => {}
-            JournalNews::Opened => self.durability.log_has_opened(&self.env),
-            JournalNews::SnapshotAdopted => self.end_snapshot(None),
-            JournalNews::SnapshotFailed(fault) => self.end_snapshot(Some(&fault)),
+            JournalEvent::Nothing | JournalEvent::Synced => {}
+            JournalEvent::Opened => self.durability.log_has_opened(&self.env),
+            JournalEvent::SnapshotAdopted => self.end_snapshot(None),
+            JournalEvent::SnapshotFailed(fault) => self.end_snapshot(Some(&fault)),
         }
         self.durability.go_on_opening(&self.env);
         self.dispatch_events();
@@ -150,7 +152,7 @@ impl Shard {
             log.note_leased(env, lease);
             log.settle(env, stores);
         });
-        self.durability.attend_log();
+        self.durability.note_log_work();
     }
 
     /// On shard 0: logs every commit so far, and puts it into the stream. Latches may be released.
@@ -175,7 +177,11 @@ impl Shard {
     /// Releases the replies whose writes enough replicas have acknowledged. Called once per turn.
     pub(super) fn note_replicated(&mut self) {
         let lease = self.authority().lease;
-        let Some(is_primary) = self.replication.as_deref().map(|of| !of.is_replica()) else {
+        let Some(is_primary) = self
+            .replication
+            .as_deref()
+            .map(|replication| !replication.is_replica())
+        else {
             return;
         };
         let is_wanted = is_primary
@@ -190,7 +196,7 @@ impl Shard {
             self.with_log(|log, _, _| log.set_awaits_replicas(is_wanted));
         } else if is_wanted {
             self.with_replication(|replication, cx| {
-                let feeds = cx.stores.feeds().map(|of| &**of);
+                let feeds = cx.stores.feeds().map(|feeds| &**feeds);
                 let acknowledged =
                     |replicas, durably| replication.acknowledged_offset(replicas, durably);
                 if cx.log.note_replicated(cx.env, (lease, feeds), acknowledged) {
@@ -222,8 +228,8 @@ impl Shard {
                 self.close(slot);
             }
         }
-        if self.lifecycle.keeper.is_busy() {
-            self.drive_keeper();
+        if self.lifecycle.directory_jobs.is_busy() {
+            self.drive_directory_jobs();
         }
     }
 

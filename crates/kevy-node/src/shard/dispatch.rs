@@ -17,13 +17,13 @@ impl Shard {
                 let answer = match request {
                     _ if self.env.id() != ShardId(0) => Answer::Done,
                     ControlRequest::AdmitReplica => self.admit_replica(),
-                    ControlRequest::Shutdown => return self.depart(Some((from, id))),
+                    ControlRequest::Shutdown => return self.begin_shutdown(Some((from, id))),
                     ControlRequest::Head => self.durability.head(&self.env).into(),
                     ControlRequest::Read(read) => {
                         self.durability.request_read((from, id), read);
                         return self.dispatch_events();
                     }
-                    ControlRequest::AbortShutdown => self.abort_departure(),
+                    ControlRequest::AbortShutdown => self.abort_pending_shutdown(),
                     ControlRequest::FailOver(timeout) => {
                         return self.fail_over_to_any((from, id), timeout);
                     }
@@ -75,10 +75,10 @@ impl Shard {
     }
 
     fn take_answer(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
-        if self.lifecycle.keeper.has_asked(id) {
+        if self.lifecycle.directory_jobs.has_asked(id) {
             self.note_phase_done(&answer);
         } else {
-            self.told(id, from, answer);
+            self.collect_answer(id, from, answer);
         }
     }
 
@@ -159,7 +159,7 @@ impl Shard {
                 return self.lifecycle.early.push((from, message));
             }
             Message::Ask(id, query) => self.answer((from, id), query),
-            Message::Told(id, answer) => self.take_answer(id, from, *answer),
+            Message::Answer(id, answer) => self.take_answer(id, from, *answer),
             Message::Listen(connection, prefixes) => self
                 .own_store()
                 .tracking

@@ -3,10 +3,10 @@
 //! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: messages
 //! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
 
-mod attending;
+mod while_busy;
 
 use super::Shard;
-use super::host::{Event, Patience, Received, Sent};
+use super::host::{Event, Received, Sent, WaitLimit};
 use super::memory::RELEASE_INTERVAL;
 use super::shutdown::SHUTDOWN_GRACE;
 use crate::base::Slot;
@@ -51,7 +51,7 @@ pub async fn drive<H: Host + 'static>(
 ) -> io::Result<()> {
     let mut driver = Driver::new();
     let host = Rc::new(RefCell::new(host));
-    attending::attend(&mut shard, &host, &driver.pending);
+    while_busy::serve_while_busy(&mut shard, &host, &driver.pending);
     shard.exec.allow_attachments();
     shard.set_shares_cores(host.borrow().shares_cores());
     shard.env.set_clock(host.clone());
@@ -64,15 +64,17 @@ pub async fn drive<H: Host + 'static>(
     let mut on_open = Some(on_open);
     let _ending = (shard.id().index() == 0).then(|| Ending(Arc::clone(&shard.shared)));
     while !shard.has_finished() {
-        let patience = Patience {
+        let wait_limit = WaitLimit {
             none: driver.has_work_left,
             deadline: shard.deadline(),
             expects_messages: shard.expects_messages() || shard.durability.awaits_log_writes(),
         };
-        if !patience.none && !patience.expects_messages && shard.durability.awaits_sync() {
+        if !wait_limit.none && !wait_limit.expects_messages && shard.durability.awaits_sync() {
             host.borrow_mut().await_sync();
         }
-        host.borrow_mut().wait(patience, &mut driver.events).await?;
+        host.borrow_mut()
+            .wait(wait_limit, &mut driver.events)
+            .await?;
         driver.turn(&mut shard, &host);
         driver.balance(&mut shard, &host);
         driver.release_buffer_if_due(&shard);
@@ -316,12 +318,12 @@ impl Driver {
                 return Ok(());
             }
             while host.receive_message().is_some() {}
-            let patience = Patience {
+            let wait_limit = WaitLimit {
                 none: false,
                 deadline: host.now().monotonic + SHUTDOWN_GRACE,
                 expects_messages: false,
             };
-            host.wait(patience, &mut self.events).await?;
+            host.wait(wait_limit, &mut self.events).await?;
         }
     }
 

@@ -221,7 +221,9 @@ impl Shard {
             Event::HoldWrites => self.broadcast_control(ControlMessage::HoldWrites),
             Event::Reply(caller, reply) => self.reply(caller, reply),
             Event::AdmissionChanged => {
-                self.replication.iter().for_each(|of| of.publish_upstream());
+                self.replication
+                    .iter()
+                    .for_each(|replication| replication.publish_upstream());
                 self.publish_state();
             }
             Event::Quiesce => {

@@ -78,7 +78,7 @@ impl Shard {
         if self
             .replication
             .as_deref_mut()
-            .is_some_and(|of| of.swap_incoming(&mut incoming))
+            .is_some_and(|replication| replication.swap_incoming(&mut incoming))
         {
             incoming.take(chunk, self.shards(), |requests| {
                 self.sort_effects(sorter, requests);

@@ -4,9 +4,11 @@
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
 
-pub use crate::base::{Clock, Door, Peer, Slot};
+pub use crate::base::{Clock, ConnectionKind, Peer, Slot};
 #[doc(hidden)]
 pub use crate::base::{Load, Spread};
+pub use crate::compat::names::Door;
+pub use crate::compat::names::Patience;
 pub use crate::compat::{FitClients, Host, Mesh};
 pub use crate::durability::ProxySync;
 pub use crate::store::{Garbage, Reclaimer};
@@ -27,7 +29,7 @@ pub trait Entropy {
 /// Something that happened to a shard's connections and files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A connection was accepted, or made ([`Door::Upstream`]), at `slot`.
+    /// A connection was accepted, or made ([`ConnectionKind::Upstream`]), at `slot`.
     Connected {
         /// The connection's index until it is closed.
         slot: Slot,
@@ -83,7 +85,7 @@ pub const MAX_CONNECTS: usize = 16;
 
 /// How long a shard is willing to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct WaitLimit {
     /// Do not wait: there is work left, only collect what has happened.
     pub none: bool,
     /// The latest time to return.
@@ -100,7 +102,7 @@ pub trait Transport {
     /// Only what makes it pointless to go on (the poller is broken). Faults of one connection show when it is read.
     fn wait(
         &mut self,
-        patience: Patience,
+        wait_limit: WaitLimit,
         events: &mut Vec<Event>,
     ) -> impl Future<Output = io::Result<()>>;
 
@@ -170,7 +172,7 @@ pub trait Transport {
     }
 
     /// Begins to connect to `address`: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in brackets.
-    /// It ends as [`Event::Connected`] with [`Door::Upstream`] of `number`, or as [`Event::NotConnected`], within
+    /// It ends as [`Event::Connected`] with [`ConnectionKind::Upstream`] of `number`, or as [`Event::NotConnected`], within
     /// [`CONNECT_TIMEOUT`].
     fn connect(&mut self, number: u64, address: &str);
 

@@ -51,7 +51,10 @@ impl Shard {
     /// Looks whether this shard's store, which is latched, is to be compacted.
     pub(super) fn plan_compaction(&mut self) {
         let limit = self.env.settings().server.maxmemory;
-        let reclaimer = self.stores.reclaimer().inspect(|of| of.note_limit(limit));
+        let reclaimer = self
+            .stores
+            .reclaimer()
+            .inspect(|reclaimer| reclaimer.note_limit(limit));
         let Some(resident) = reclaimer.map(Reclaimer::resident_bytes) else {
             return;
         };

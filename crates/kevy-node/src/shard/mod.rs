@@ -13,7 +13,7 @@ mod claims;
 mod compaction;
 mod connections;
 mod cron;
-mod departure;
+mod directory_jobs;
 mod discovery;
 mod disk;
 mod dispatch;
@@ -22,11 +22,11 @@ mod events;
 mod following;
 pub mod healing;
 pub mod host;
-mod keeper;
 mod loading;
 mod memory;
 pub(crate) mod mesh;
 mod moving;
+mod pending_shutdown;
 pub(crate) mod reporting;
 mod roles;
 mod shutdown;
@@ -47,9 +47,9 @@ use crate::replication::Replication;
 use crate::scopes::{Forwarding, Scoping};
 use crate::scripting::Scripts;
 use crate::store::Stores;
-use departure::{Departure, StopFlags};
 use kevy_proto::ids::ShardId;
 use kevy_proto::time::{Instant, Now};
+use pending_shutdown::{PendingShutdown, StopFlags};
 use shutdown::Shutdown;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -114,9 +114,9 @@ struct Lifecycle {
     shutdown: Shutdown,
     /// The shutdown is closing the log. Nothing from a primary may be applied, since it would follow the shutdown marker.
     is_closing_log: bool,
-    departure: Option<Departure>,
+    pending_shutdown: Option<PendingShutdown>,
     /// Runs saves and log switches. Only shard 0 uses it.
-    keeper: keeper::Keeper,
+    directory_jobs: directory_jobs::DirectoryJobs,
     /// The host is still to close the files of a log that has ended.
     has_ended_log: bool,
     stop_flags: StopFlags,
@@ -343,7 +343,7 @@ impl Shard {
             self.durability
                 .redis_replicas_deadline(&self.env, &self.stores, &self.clients),
             self.stores.redis_cut_deadline(),
-            self.lifecycle.keeper.deadline(),
+            self.lifecycle.directory_jobs.deadline(),
             self.lifecycle.memory.deadline(),
         ];
         let cron = self.lifecycle.next_cron;

@@ -2,7 +2,7 @@
 
 use super::tests::{Client, Process, key_on};
 use super::*;
-use crate::host::Door;
+use crate::host::ConnectionKind;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn push(elements: &[&str]) -> String {
 }
 
 fn connect(process: &mut Process, shard: u16, slot: u32) -> Client {
-    process.connect(shard, slot, Door::Main)
+    process.connect(shard, slot, ConnectionKind::Main)
 }
 
 /// A client that speaks RESP3.
@@ -136,7 +136,7 @@ fn a_message_reaches_every_shard_in_the_form_its_subscriber_speaks() {
     process.ask(modern[1], "PSUBSCRIBE n?ws n* other*");
     process.ask(modern[2], "SSUBSCRIBE news");
     for shard in 0..4 {
-        let publisher = process.connect(shard, 7, Door::Shard(ShardId(shard)));
+        let publisher = process.connect(shard, 7, ConnectionKind::Shard(ShardId(shard)));
         assert_eq!(process.ask(publisher, "PUBLISH news hi"), ":10\r\n");
         let message = ["message", "news", "hi"];
         for client in &subscribers {

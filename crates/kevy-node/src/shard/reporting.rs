@@ -87,7 +87,7 @@ impl Shard {
     }
 
     fn health(&self, has_joined: &mut bool) -> Health {
-        let is_stopping = self.is_shutting_down() || self.lifecycle.departure.is_some();
+        let is_stopping = self.is_shutting_down() || self.lifecycle.pending_shutdown.is_some();
         if is_stopping || self.is_loading() {
             let state = if is_stopping { "stopping" } else { "loading" };
             return Health {
@@ -121,8 +121,11 @@ impl Shard {
             let fault = self.follower_fault()?;
             Some(format!("this follower cannot apply writes: {fault}"))
         });
-        let lacks_scopes =
-            *has_joined && !is_editing && self.control().is_some_and(|of| !of.state().is_ready());
+        let lacks_scopes = *has_joined
+            && !is_editing
+            && self
+                .control()
+                .is_some_and(|control| !control.state().is_ready());
         let not_ready = not_ready.or_else(|| {
             lacks_scopes.then(|| "this member has not caught up with its scopes".into())
         });

@@ -7,7 +7,7 @@ use crate::election::ElectionState;
 use crate::exec::{Answer, ControlMessage};
 use crate::group::NOT_PRIMARY;
 use crate::replication::{
-    Context, ELECTED, LOADING, NodeMessage, Replication, RoleWish, ShardMessage, SharedStreams,
+    Context, ELECTED, LOADING, NodeMessage, Replication, RoleRequest, ShardMessage, SharedStreams,
 };
 use crate::scopes::{ScopeMessage, Scoping};
 use kevy_proto::ids::ShardId;
@@ -262,7 +262,7 @@ impl Shard {
 
     fn take_lease(&mut self, end: Option<Instant>) {
         if let Some(election) = &mut self.election {
-            election.take_lease(end.map(|of| self.env.lease_end(of)));
+            election.take_lease(end.map(|end| self.env.lease_end(end)));
         }
         self.durability.look_again();
     }
@@ -290,15 +290,16 @@ impl Shard {
     }
 
     /// `REPLICAOF` and `FAILOVER`, on shard 0.
-    pub(super) fn change_role(&mut self, caller: Caller, wish: &RoleWish) {
+    pub(super) fn change_role(&mut self, caller: Caller, role_request: &RoleRequest) {
         if self.durability.has_save_points(&self.env) {
-            self.change_role_with_log(caller, wish);
+            self.change_role_with_log(caller, role_request);
         } else if let Some(refusal) = self.refusal_without_log() {
             self.refuse_caller(caller, refusal);
         } else if self.env.has_scopes() {
-            self.change_role_with_scopes(caller, wish);
-        } else if matches!(wish, RoleWish::Follow { .. })
-            && let Some(Some(why)) = self.with_replication(|of, cx| of.refusal_to_follow(cx))
+            self.change_role_with_scopes(caller, role_request);
+        } else if matches!(role_request, RoleRequest::Follow { .. })
+            && let Some(Some(why)) =
+                self.with_replication(|replication, cx| replication.refusal_to_follow(cx))
         {
             // This is checked again once writes have stopped. Refusing early spares a busy group
             // that pause.
@@ -307,16 +308,18 @@ impl Shard {
                 Answer::Failed(ErrorReply::Other(format!("ERR {ELECTED}; {why}").into())),
             );
         } else if self.env.elects() {
-            self.with_election(|election, cx| election.request_role(cx, caller, wish));
+            self.with_election(|election, cx| election.request_role(cx, caller, role_request));
         } else {
             self.ensure_replication();
-            self.with_replication(|replication, cx| replication.request_role(cx.env, caller, wish));
+            self.with_replication(|replication, cx| {
+                replication.request_role(cx.env, caller, role_request)
+            });
         }
     }
 
-    fn change_role_with_scopes(&mut self, caller: Caller, wish: &RoleWish) {
-        match wish {
-            RoleWish::FailOver {
+    fn change_role_with_scopes(&mut self, caller: Caller, role_request: &RoleRequest) {
+        match role_request {
+            RoleRequest::FailOver {
                 host,
                 port,
                 timeout,
@@ -324,13 +327,14 @@ impl Shard {
                 let target = Some((host.as_str(), *port));
                 self.with_scopes(|scoping, cx| scoping.fail_over(cx.env, caller, target, *timeout));
             }
-            RoleWish::Abort => {
+            RoleRequest::Abort => {
                 self.with_scopes(|scoping, cx| scoping.abort_failover(cx.env, caller));
             }
-            RoleWish::Follow { .. } | RoleWish::Lead | RoleWish::Decided => self.refuse_caller(
-                caller,
-                "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
-            ),
+            RoleRequest::Follow { .. } | RoleRequest::Lead | RoleRequest::Decided => self
+                .refuse_caller(
+                    caller,
+                    "ERR a member with [cluster] scopes cannot be a replica: use MOVE-SCOPE",
+                ),
         }
     }
 
@@ -356,11 +360,11 @@ impl Shard {
         let Some((host, port)) = target else {
             return self.refuse_caller(caller, "ERR FAILOVER requires connected replicas.");
         };
-        let wish = RoleWish::FailOver {
+        let role_request = RoleRequest::FailOver {
             host,
             port,
             timeout,
         };
-        self.change_role(caller, &wish);
+        self.change_role(caller, &role_request);
     }
 }

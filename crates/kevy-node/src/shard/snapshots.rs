@@ -42,14 +42,14 @@ impl Shard {
     #[inline(never)]
     fn walk_own_store(&mut self) {
         let stats = self.metrics.read_stats();
-        let mut stint = self
+        let mut walk_budget = self
             .durability
             .begin_stint(&self.env, stats.reads + stats.foreign_parts);
         loop {
             self.own_store();
             if !self
                 .durability
-                .take_step(&mut self.env, &mut self.stores, &mut stint)
+                .take_step(&mut self.env, &mut self.stores, &mut walk_budget)
             {
                 return;
             }
@@ -74,7 +74,7 @@ impl Shard {
             && let Some(Some(kind)) = self.with_own_log(|log, _, _| log.take_due_snapshot())
         {
             let position = (self.replication.as_deref())
-                .map(|of| of.position().unwrap_or_else(Position::doubtful));
+                .map(|replication| replication.position().unwrap_or_else(Position::doubtful));
             self.begin_saving(kind, position.as_ref());
         } else {
             self.lifecycle.snapshot_at = Some(self.env.now().monotonic + LATCH_AGAIN_AFTER);

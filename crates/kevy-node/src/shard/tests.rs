@@ -2,7 +2,7 @@
 //! order that keeps each pair of shards in order.
 
 use super::*;
-use crate::host::Door;
+use crate::host::ConnectionKind;
 use crate::host::Peer;
 use crate::host::Slot;
 use crate::replication::ReplicationConfig;
@@ -82,7 +82,7 @@ impl Process {
         process
     }
 
-    pub(super) fn connect(&mut self, shard: u16, slot: u32, door: Door) -> Client {
+    pub(super) fn connect(&mut self, shard: u16, slot: u32, door: ConnectionKind) -> Client {
         let peer = Peer {
             door,
             address: "127.0.0.1:1".to_owned(),
@@ -180,7 +180,7 @@ pub(super) fn key_on(prefix: &str, shard: u16, shards: u16) -> String {
 #[test]
 fn a_key_is_kept_in_the_store_of_its_owner() {
     let mut process = Process::new(4, 1);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     for shard in 0..4 {
         let key = key_on("k", shard, 4);
         assert_eq!(
@@ -202,7 +202,7 @@ fn a_key_is_kept_in_the_store_of_its_owner() {
 #[test]
 fn pipelined_replies_keep_their_order_over_shards() {
     let mut process = Process::new(4, 2);
-    let client = process.connect(1, 0, Door::Main);
+    let client = process.connect(1, 0, ConnectionKind::Main);
     let mut pipeline = String::new();
     let mut expected = String::new();
     for n in 0..1000 {
@@ -225,7 +225,7 @@ fn pipelined_replies_keep_their_order_over_shards() {
 #[test]
 fn commands_over_several_shards_give_one_merged_reply() {
     let mut process = Process::new(3, 3);
-    let client = process.connect(2, 5, Door::Main);
+    let client = process.connect(2, 5, ConnectionKind::Main);
     let [a, b, c] = [key_on("a", 0, 3), key_on("b", 1, 3), key_on("c", 2, 3)];
     assert_eq!(
         process.ask(client, &format!("MSET {c} 3 {a} 1 {b} 2")),
@@ -267,7 +267,7 @@ fn commands_over_several_shards_give_one_merged_reply() {
 #[test]
 fn what_follows_a_transaction_in_the_pipeline_sees_it() {
     let mut process = Process::new(2, 4);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let reply = process.ask(
         client,
@@ -286,7 +286,7 @@ fn readers_see_all_of_a_transaction_or_nothing() {
             .map(|shard| key_on("k", shard, shards))
             .collect();
         let clients: Vec<Client> = (0..6)
-            .map(|n| process.connect(n as u16 % shards, n, Door::Main))
+            .map(|n| process.connect(n as u16 % shards, n, ConnectionKind::Main))
             .collect();
         let mut rng = Rng::from_seed(seed);
         for round in 0..100_u64 {
@@ -324,7 +324,7 @@ fn readers_see_all_of_a_transaction_or_nothing() {
 #[test]
 fn a_command_that_finds_no_memory_on_one_shard_changes_nothing_on_any() {
     let mut process = Process::new(2, 9);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let filler = "x".repeat(10_000);
     assert_eq!(process.ask(client, &format!("SET {b} {filler}")), "+OK\r\n");
@@ -358,8 +358,8 @@ fn keys_with_the_same_deadline_expire_together_across_shards() {
             monotonic: Instant::from_nanos(millis as u64 * 1_000_000),
             unix: UnixMillis(millis),
         };
-        let client = process.connect(0, 0, Door::Main);
-        let other = process.connect(1, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
+        let other = process.connect(1, 0, ConnectionKind::Main);
         let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
         process.ask(
             client,
@@ -390,7 +390,7 @@ fn keys_with_the_same_deadline_expire_together_across_shards() {
 fn a_client_that_goes_away_leaves_nothing_behind() {
     let mut process = Process::new(2, 5);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     process.send(
         client,
         format!("MSET {a} 1 {b} 2\r\nGET {b}\r\n").as_bytes(),
@@ -400,7 +400,7 @@ fn a_client_that_goes_away_leaves_nothing_behind() {
     process.settle();
     assert_eq!(process.shards[0].poll_close(), Some(client.1));
     // A new client in the same slot gets none of the old one's replies.
-    let other = process.connect(0, 0, Door::Main);
+    let other = process.connect(0, 0, ConnectionKind::Main);
     process.settle();
     assert_eq!(
         process.ask(other, &format!("MGET {a} {b}")),
@@ -413,7 +413,7 @@ fn a_client_that_goes_away_leaves_nothing_behind() {
 fn shard_ports_redirect_single_keys_and_serve_everything_else() {
     let mut process = Process::new(2, 6);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
-    let client = process.connect(0, 0, Door::Shard(ShardId(0)));
+    let client = process.connect(0, 0, ConnectionKind::Shard(ShardId(0)));
     let slot = slot_of(b.as_bytes());
     assert_eq!(
         process.ask(client, &format!("SET {b} 1")),
@@ -427,7 +427,7 @@ fn shard_ports_redirect_single_keys_and_serve_everything_else() {
 fn clients_beyond_maxclients_get_an_error() {
     let mut process = Process::new(1, 7);
     let peer = Peer {
-        door: Door::Main,
+        door: ConnectionKind::Main,
         address: String::new(),
         local_address: String::new(),
         local_ip: None,
@@ -447,7 +447,7 @@ fn clients_beyond_maxclients_get_an_error() {
 fn a_shutdown_sends_outstanding_replies_first() {
     let mut process = Process::new(2, 9);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     // The store is held, so the first two requests are queued for it.
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     let lines = [

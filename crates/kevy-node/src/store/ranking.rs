@@ -148,7 +148,8 @@ impl Stores {
 
     pub(crate) fn standby_bytes(&self) -> u64 {
         let all = self.shared.ranking.by_store.iter();
-        all.map(|of| of.standby_bytes.load(Relaxed) as u64).sum()
+        all.map(|store| store.standby_bytes.load(Relaxed) as u64)
+            .sum()
     }
 
     /// Memory of the keys that this node writes, while `maxmemory` is set.
@@ -171,7 +172,8 @@ impl Stores {
     /// Memory of the keys of scopes that it follows, while `maxmemory` is set.
     pub(crate) fn foreign_bytes(&self) -> u64 {
         let all = self.shared.ranking.by_store.iter();
-        all.map(|of| of.foreign_bytes.load(Relaxed) as u64).sum()
+        all.map(|store| store.foreign_bytes.load(Relaxed) as u64)
+            .sum()
     }
 
     /// How many keys of all stores may be evicted.
@@ -179,14 +181,15 @@ impl Stores {
         self.shared
             .ranking
             .ranks()
-            .map(|(_, of)| of.keys as u64)
+            .map(|(_, rank)| rank.keys as u64)
             .sum()
     }
 
     /// Whether no other store is known to have clearly better victims, or to have evicted clearly fewer equal ones.
     pub(crate) fn may_evict_from(&self, id: ShardId) -> bool {
         let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
-        own.keys > 0 && (ranking.ranks()).all(|(of, other)| of == id || own.may_evict_before(other))
+        own.keys > 0
+            && (ranking.ranks()).all(|(store, other)| store == id || own.may_evict_before(other))
     }
 
     /// The store that should evict next, preferably this shard's own. `None` if no key is
@@ -221,7 +224,7 @@ impl Stores {
     /// Records the number of keys evicted from a latched store.
     pub(crate) fn note_evicted(&mut self, id: ShardId, count: usize) {
         let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
-        let furthest = ranking.ranks().map(|(_, of)| of.progress).max();
+        let furthest = ranking.ranks().map(|(_, rank)| rank.progress).max();
         let progress = own
             .progress
             .max(furthest.unwrap_or(0).saturating_sub(4 * LEAD));

@@ -156,9 +156,16 @@ mod tests {
     #[test]
     fn keys_survive_splits_and_merges_and_segments_stay_small() {
         let mut map = filled(50_000);
-        assert!(map.segments.iter().all(|of| of.len() < 3 * SEGMENT_ENTRIES));
+        assert!(
+            map.segments
+                .iter()
+                .all(|segment| segment.len() < 3 * SEGMENT_ENTRIES)
+        );
         for n in 0..50_000_u32 {
-            assert_eq!(map.remove_entry(&n.to_le_bytes()).map(|of| of.1), Some(n));
+            assert_eq!(
+                map.remove_entry(&n.to_le_bytes()).map(|entry| entry.1),
+                Some(n)
+            );
             map.shrink();
             assert_eq!(
                 map.table_bytes,

@@ -126,7 +126,7 @@ impl Waiters {
             if self
                 .by_connection
                 .get(&connection)
-                .is_some_and(|of| !*of.waiter.is_waiting.lock())
+                .is_some_and(|registered| !*registered.waiter.is_waiting.lock())
             {
                 self.remove(connection);
             }
@@ -196,7 +196,7 @@ impl Waiters {
         if self
             .by_connection
             .get(&waiter.connection)
-            .is_some_and(|of| !Arc::ptr_eq(&of.waiter, waiter))
+            .is_some_and(|registered| !Arc::ptr_eq(&registered.waiter, waiter))
         {
             self.remove(waiter.connection);
         }

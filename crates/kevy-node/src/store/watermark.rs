@@ -90,7 +90,7 @@ impl Watermark {
     }
 
     pub(crate) fn stream_progress(&self) -> StreamProgress {
-        let [last, slowest] = self.stream.each_ref().map(|of| of.load(Relaxed));
+        let [last, slowest] = self.stream.each_ref().map(|counter| counter.load(Relaxed));
         StreamProgress { last, slowest }
     }
 

@@ -4,6 +4,7 @@
 #![expect(deprecated, reason = "released items have to keep working")]
 
 mod cuts;
+pub(crate) mod names;
 mod release;
 mod search;
 mod share;

@@ -44,7 +44,7 @@ impl Lags {
 
 /// What a replica has said in its handshake.
 #[derive(Clone, Debug)]
-pub struct Applicant {
+pub struct ReplicaHello {
     /// Tells its connection from all others.
     connection: u64,
     address: (String, u16),
@@ -54,7 +54,7 @@ pub struct Applicant {
     knows_field_deadlines: Option<bool>,
 }
 
-impl Applicant {
+impl ReplicaHello {
     /// The sender of `PSYNC id next`. Its clients connect to `address`.
     pub fn new(connection: u64, address: (String, u16), id: &[u8], next: i64) -> Self {
         let has_loaded_them = id
@@ -115,7 +115,7 @@ struct Replica {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplicaReport {
-    /// The number that its [`Applicant`] had.
+    /// The number that its [`ReplicaHello`] had.
     #[doc(hidden)]
     pub connection: u64,
     /// Where its clients connect.
@@ -243,45 +243,46 @@ impl Feed {
     }
 
     /// Lets a replica go on where it is, if that is possible. Returns the reply to its `PSYNC`.
-    pub fn continue_for(&mut self, applicant: &Applicant, now: Instant) -> Option<String> {
+    pub fn continue_for(&mut self, replica_hello: &ReplicaHello, now: Instant) -> Option<String> {
         let id = [false, true]
             .map(|has| self.id(has))
             .into_iter()
-            .find(|id| id.as_bytes() == applicant.id)?;
-        let knows = applicant.knows_field_deadlines == Some(true);
+            .find(|id| id.as_bytes() == replica_hello.id)?;
+        let knows = replica_hello.knows_field_deadlines == Some(true);
         let is_kept = |offset: &u64| (self.kept().start..=self.end).contains(offset);
-        let offset = applicant.offset.filter(is_kept);
+        let offset = replica_hello.offset.filter(is_kept);
         let offset = offset.filter(|offset| knows || *offset >= self.field_deadlines_end)?;
-        self.add(applicant, (State::Streaming, offset), knows, now);
+        self.add(replica_hello, (State::Streaming, offset), knows, now);
         Some(format!("+CONTINUE {id}\r\n"))
     }
 
     /// Starts a full sync of a replica at the current end of the stream. Returns the reply to its `PSYNC`.
     pub fn begin_dump(
         &mut self,
-        applicant: &Applicant,
+        replica_hello: &ReplicaHello,
         has_field_deadlines: bool,
         now: Instant,
     ) -> String {
         assert!(self.cuts.is_empty(), "a dump begins at a cut");
-        let knows = has_field_deadlines || applicant.knows_field_deadlines == Some(true);
-        self.add(applicant, (State::Dumping, self.end), knows, now);
+        let knows = has_field_deadlines || replica_hello.knows_field_deadlines == Some(true);
+        self.add(replica_hello, (State::Dumping, self.end), knows, now);
         format!("+FULLRESYNC {} {}\r\n", self.id(knows), self.end)
     }
 
     fn add(
         &mut self,
-        applicant: &Applicant,
+        replica_hello: &ReplicaHello,
         (state, offset): (State, u64),
         knows_field_deadlines: bool,
         now: Instant,
     ) {
         let is_full = self.replicas.len() >= 2 * MOST_REPLICAS;
-        self.replicas
-            .retain(|of| of.state != State::Away || of.address != applicant.address && !is_full);
+        self.replicas.retain(|replica| {
+            replica.state != State::Away || replica.address != replica_hello.address && !is_full
+        });
         self.replicas.push(Replica {
-            connection: applicant.connection,
-            address: applicant.address.clone(),
+            connection: replica_hello.connection,
+            address: replica_hello.address.clone(),
             state,
             sent: offset,
             acknowledged: offset,
@@ -293,14 +294,14 @@ impl Feed {
     fn replica(&mut self, connection: u64) -> Option<&mut Replica> {
         self.replicas
             .iter_mut()
-            .find(|of| of.connection == connection)
+            .find(|replica| replica.connection == connection)
     }
 
     /// The last byte of a replica's dump has been handed out.
     pub fn end_dump(&mut self, connection: u64, now: Instant) {
         if let Some(replica) = self
             .replica(connection)
-            .filter(|of| of.state == State::Dumping)
+            .filter(|replica| replica.state == State::Dumping)
         {
             (replica.state, replica.heard_at) = (State::Loading, now);
         }
@@ -329,7 +330,8 @@ impl Feed {
                 Decoded::Request { consumed } => {
                     let args = decoder.args(input);
                     let is = |at, word: &[u8]| {
-                        args.get(at).is_some_and(|of| of.eq_ignore_ascii_case(word))
+                        args.get(at)
+                            .is_some_and(|argument| argument.eq_ignore_ascii_case(word))
                     };
                     if is(0, b"REPLCONF") && is(1, b"ACK") {
                         replica.acknowledge(args.get(2).and_then(parse_i64).ok_or(MALFORMED)?);
@@ -355,7 +357,7 @@ impl Feed {
         let replica = self
             .replicas
             .iter_mut()
-            .find(|of| of.connection == connection);
+            .find(|replica| replica.connection == connection);
         let replica = replica.ok_or(
             "it has fallen too far behind. Raise the class replica of client-output-buffer-limit",
         )?;
@@ -379,23 +381,26 @@ impl Feed {
 
     /// Whether [`Self::poll_transmit`] has bytes.
     pub fn has_output(&self, connection: u64) -> bool {
-        let lacks = |of: &Replica| of.state == State::Streaming && of.sent < self.end;
+        let lacks =
+            |replica: &Replica| replica.state == State::Streaming && replica.sent < self.end;
         self.replicas
             .iter()
-            .any(|of| of.connection == connection && lacks(of))
+            .any(|replica| replica.connection == connection && lacks(replica))
     }
 
     /// Whether a replica has loaded its dump, or needed none.
     #[doc(hidden)]
     pub fn is_streaming(&self, connection: u64) -> bool {
-        let is_it = |of: &Replica| of.connection == connection && of.state == State::Streaming;
+        let is_it = |replica: &Replica| {
+            replica.connection == connection && replica.state == State::Streaming
+        };
         self.replicas.iter().any(is_it)
     }
 
     /// A replica's connection has ended.
     pub fn handle_closed(&mut self, connection: u64, now: Instant) {
         self.replicas
-            .retain(|of| of.connection != connection || of.state != State::Dumping);
+            .retain(|replica| replica.connection != connection || replica.state != State::Dumping);
         if let Some(replica) = self.replica(connection) {
             (replica.state, replica.heard_at) = (State::Away, now);
         }
@@ -412,10 +417,12 @@ impl Feed {
             };
             self.append(request(words), now);
         }
-        self.replicas.retain(|of| match of.state {
-            State::Away => self.end - of.sent <= lags.away && now < of.heard_at + AWAY_MAX,
+        self.replicas.retain(|replica| match replica.state {
+            State::Away => {
+                self.end - replica.sent <= lags.away && now < replica.heard_at + AWAY_MAX
+            }
             State::Dumping | State::Loading | State::Streaming => {
-                self.end - of.sent <= lags.connected
+                self.end - replica.sent <= lags.connected
             }
         });
         // Sent bytes are kept until they are acknowledged, since a disconnect may lose them. The amount is capped for a
@@ -423,7 +430,11 @@ impl Feed {
         let needed = self
             .replicas
             .iter()
-            .map(|of| of.acknowledged.max(of.sent.saturating_sub(lags.away)))
+            .map(|replica| {
+                replica
+                    .acknowledged
+                    .max(replica.sent.saturating_sub(lags.away))
+            })
             .min();
         let is_needless = |(start, chunk): &mut (u64, Bytes)| {
             needed.is_none_or(|needed| *start + chunk.len() as u64 <= needed)
@@ -448,23 +459,25 @@ impl Feed {
     }
 
     fn connected(&self) -> impl Iterator<Item = &Replica> {
-        self.replicas.iter().filter(|of| of.state != State::Away)
+        self.replicas
+            .iter()
+            .filter(|replica| replica.state != State::Away)
     }
 
     /// The replicas that are connected. `has_news`: writes wait for the next cut.
     pub fn reports(&self, has_news: bool, now: Instant) -> Vec<ReplicaReport> {
         let waiting = u64::from(has_news || !self.cuts.is_empty());
-        let report = |of: &Replica| ReplicaReport {
-            connection: of.connection,
-            address: of.address.clone(),
-            state: if of.state == State::Streaming {
+        let report = |replica: &Replica| ReplicaReport {
+            connection: replica.connection,
+            address: replica.address.clone(),
+            state: if replica.state == State::Streaming {
                 "online"
             } else {
                 "send_bulk"
             },
-            offset: of.acknowledged,
-            lag_bytes: self.writes_end.saturating_sub(of.acknowledged) + waiting,
-            silence: now.saturating_since(of.heard_at),
+            offset: replica.acknowledged,
+            lag_bytes: self.writes_end.saturating_sub(replica.acknowledged) + waiting,
+            silence: now.saturating_since(replica.heard_at),
         };
         self.connected().map(report).collect()
     }

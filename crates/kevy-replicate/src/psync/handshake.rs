@@ -94,9 +94,9 @@ pub(super) enum Outcome {
 }
 
 /// The requests that are left. The first is empty once it is sent.
-pub(super) struct Greeting(VecDeque<(Step, Bytes)>);
+pub(super) struct Handshaking(VecDeque<(Step, Bytes)>);
 
-impl Greeting {
+impl Handshaking {
     pub(super) fn new(login: &Login<'_>, is_identified: bool, from: Option<&Offset>) -> Self {
         let mut steps = VecDeque::new();
         if !is_identified {
@@ -139,7 +139,7 @@ impl Greeting {
 }
 
 /// Omits the requests, because they hold the password.
-impl std::fmt::Debug for Greeting {
+impl std::fmt::Debug for Handshaking {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let steps = self.0.iter().map(|(step, _)| step);
         f.debug_list().entries(steps).finish()

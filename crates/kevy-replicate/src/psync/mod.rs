@@ -18,7 +18,8 @@ mod stream;
 mod tests;
 mod transfer;
 
-pub use feed::{Applicant, Feed, Lags, MOST_REPLICAS, ReplicaReport};
+pub use crate::compat::names::Applicant;
+pub use feed::{Feed, Lags, MOST_REPLICAS, ReplicaHello, ReplicaReport};
 pub use handshake::{IDENTIFY, Identity, Login, identify};
 pub use output::{Effect, Work};
 pub use segment::Segment;
@@ -29,7 +30,7 @@ use crate::LinkId;
 use crate::backoff::Backoff;
 use crate::refusals::stranger;
 use bytes::{Bytes, BytesMut};
-use handshake::{Greeting, Outcome};
+use handshake::{Handshaking, Outcome};
 use kevy_proto::group::Addressee;
 use kevy_proto::resp::encode_request;
 use kevy_proto::rng::Rng;
@@ -53,7 +54,7 @@ enum State {
     Halted,
     Resting(Instant),
     Connecting,
-    Greeting(Greeting),
+    Handshaking(Handshaking),
     /// The primary prepares the snapshot of this offset.
     Awaiting(Offset),
     Loading(Offset, Transfer),
@@ -138,8 +139,8 @@ impl Psync {
 
     /// The connection that it [awaits](Self::awaits) was made.
     pub fn handle_connected(&mut self, login: &Login<'_>, now: Instant) {
-        let greeting = Greeting::new(login, self.is_identified, self.position.as_ref());
-        (self.state, self.is_open, self.heard_at) = (State::Greeting(greeting), true, now);
+        let handshaking = Handshaking::new(login, self.is_identified, self.position.as_ref());
+        (self.state, self.is_open, self.heard_at) = (State::Handshaking(handshaking), true, now);
     }
 
     /// Handles bytes received from the primary.
@@ -149,18 +150,18 @@ impl Psync {
         }
         (self.heard_at, self.is_starved) = (now, false);
         self.input.extend_from_slice(bytes);
-        if let Err(reason) = self.greet(now) {
+        if let Err(reason) = self.read_handshake(now) {
             self.fail(reason, now);
         }
     }
 
     /// Reads what precedes the snapshot or the stream.
-    fn greet(&mut self, now: Instant) -> Result<(), String> {
-        while let State::Greeting(greeting) = &mut self.state {
-            match greeting.advance(&mut self.input)? {
+    fn read_handshake(&mut self, now: Instant) -> Result<(), String> {
+        while let State::Handshaking(handshaking) = &mut self.state {
+            match handshaking.advance(&mut self.input)? {
                 None => return Ok(()),
                 Some(Outcome::IsRedis)
-                    if let Some(text) = self.group.and_then(|of| stranger(of, None)) =>
+                    if let Some(text) = self.group.and_then(|group| stranger(group, None)) =>
                 {
                     return Err(text);
                 }
@@ -211,7 +212,7 @@ impl Psync {
             State::Loading(..) | State::Installing(_) | State::Streaming(_) => {
                 self.is_starved = false;
             }
-            State::Connecting | State::Greeting(_) | State::Awaiting(_) => {
+            State::Connecting | State::Handshaking(_) | State::Awaiting(_) => {
                 self.fail(reason.into(), now);
             }
             State::Stopped | State::Halted | State::Resting(_) => {}
@@ -277,7 +278,7 @@ impl Psync {
             | State::Halted
             | State::Resting(_)
             | State::Connecting
-            | State::Greeting(_)
+            | State::Handshaking(_)
             | State::Awaiting(_)
             | State::Installing(_) => return None,
         };
@@ -453,7 +454,7 @@ impl Psync {
     pub fn poll_transmit(&mut self) -> Option<Bytes> {
         let is_due = self.is_open && std::mem::take(&mut self.is_heartbeat_due);
         match (&mut self.state, &self.position) {
-            (State::Greeting(greeting), _) => greeting.poll_transmit(),
+            (State::Handshaking(handshaking), _) => handshaking.poll_transmit(),
             // A primary that has sent everything times out a replica which is still loading, unless it hears from it.
             (State::Loading(..) | State::Installing(_), _) if is_due => {
                 Some(Bytes::from_static(b"\n"))

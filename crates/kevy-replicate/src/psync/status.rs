@@ -61,7 +61,7 @@ impl Psync {
         status.state = match &self.state {
             State::Stopped | State::Halted | State::Resting(_) => "connect",
             State::Connecting => "connecting",
-            State::Greeting(_) => "handshake",
+            State::Handshaking(_) => "handshake",
             State::Awaiting(_) => "sync",
             State::Loading(_, transfer) => {
                 status.progress = transfer.progress();

@@ -35,7 +35,7 @@ impl Sink {
             State::Stopped
             | State::Resting { .. }
             | State::Connecting { .. }
-            | State::Greeting { .. }
+            | State::Handshaking { .. }
             | State::AwaitingSnapshot(_)
             | State::Loading(_) => self.forget_held(),
         }

@@ -58,7 +58,7 @@ impl Sink {
     fn is_open(&self) -> bool {
         match self.state {
             State::Stopped | State::Resting { .. } | State::Connecting { .. } => false,
-            State::Greeting { .. }
+            State::Handshaking { .. }
             | State::Streaming
             | State::AwaitingSnapshot(_)
             | State::Loading(_) => true,
@@ -67,7 +67,7 @@ impl Sink {
 
     fn handle_message(&mut self, message: StreamMessage, bytes: &Bytes, now: Instant) {
         match (message, &self.state) {
-            (StreamMessage::Answer(_), State::Greeting { .. })
+            (StreamMessage::Answer(_), State::Handshaking { .. })
                 if let Some(text) = self.stranger() =>
             {
                 self.pushes.members = None;
@@ -77,11 +77,11 @@ impl Sink {
                 self.lose(SinkReport::Refused(text), now);
             }
             (StreamMessage::Answer(Answer::Full(terms)), _) => self.handle_full(terms, now),
-            (StreamMessage::Answer(Answer::Continue(terms)), State::Greeting { .. }) => {
+            (StreamMessage::Answer(Answer::Continue(terms)), State::Handshaking { .. }) => {
                 self.handle_continue(&terms, now);
             }
             (StreamMessage::Unknown, _) => {}
-            (_, State::Greeting { .. }) => self.lose(SinkReport::OutOfPlace, now),
+            (_, State::Handshaking { .. }) => self.lose(SinkReport::OutOfPlace, now),
             (StreamMessage::Ping { epoch, next_offset }, _) => {
                 self.handle_ping(epoch, next_offset, now);
             }
@@ -103,9 +103,10 @@ impl Sink {
 
     /// Whether the primary's terms are acceptable. If they are not, the link is dropped.
     fn fits(&mut self, terms: &Terms, now: Instant) -> bool {
-        let is_outdated = self.aim.catch_up.is_none() && terms.epoch < self.aim.floor;
+        let is_outdated =
+            self.upstream_filter.catch_up.is_none() && terms.epoch < self.upstream_filter.floor;
         if is_outdated {
-            let (epoch, floor) = (terms.epoch, self.aim.floor);
+            let (epoch, floor) = (terms.epoch, self.upstream_filter.floor);
             self.lose(SinkReport::Outdated { epoch, floor }, now);
         }
         !is_outdated && self.shards_fit(terms, now)

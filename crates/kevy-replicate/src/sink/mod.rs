@@ -46,7 +46,7 @@ pub const MAX_HELD_PARTS: usize = 4096;
 
 /// Which upstreams a sink accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Aim {
+pub struct UpstreamFilter {
     /// The lowest epoch of a primary that is accepted.
     pub floor: Epoch,
     /// The epoch in which this node was elected, while it catches up from a voter.
@@ -58,7 +58,7 @@ enum State {
     Stopped,
     Resting { until: Instant },
     Connecting { since: Instant },
-    Greeting { since: Instant },
+    Handshaking { since: Instant },
     Streaming,
     AwaitingSnapshot(Terms),
     Loading(Box<Loading>),
@@ -68,7 +68,7 @@ enum State {
 #[derive(Debug)]
 pub struct Sink {
     config: SinkConfig,
-    aim: Aim,
+    upstream_filter: UpstreamFilter,
     state: State,
     /// The applied position; `None` if the state needs a full sync.
     position: Option<Position>,
@@ -84,7 +84,7 @@ pub struct Sink {
     input: BytesMut,
     effects: VecDeque<SinkEffect>,
     backoff: Backoff,
-    greeting: Option<Bytes>,
+    handshaking: Option<Bytes>,
     ack_due: bool,
     withholds_acks: bool,
     ack_limit: u64,
@@ -113,7 +113,7 @@ impl Sink {
         Self {
             backoff: Backoff::new(config.reconnect_min, config.reconnect_max, rng),
             config,
-            aim: Aim::default(),
+            upstream_filter: UpstreamFilter::default(),
             state: State::Resting { until: now },
             position,
             installing: None,
@@ -124,7 +124,7 @@ impl Sink {
             link: LinkId(0),
             input: BytesMut::new(),
             effects: VecDeque::new(),
-            greeting: None,
+            handshaking: None,
             ack_due: false,
             withholds_acks: false,
             ack_limit: u64::MAX,
@@ -158,13 +158,13 @@ impl Sink {
 
     /// Whether [`Sink::poll_transmit`] has something.
     pub fn has_output(&self) -> bool {
-        self.greeting.is_some() || self.ack_due
+        self.handshaking.is_some() || self.ack_due
     }
 
     /// The next bytes for the primary; to be asked when effects are drained.
     pub fn poll_transmit(&mut self) -> Option<Bytes> {
-        if let Some(greeting) = self.greeting.take() {
-            return Some(greeting);
+        if let Some(handshaking) = self.handshaking.take() {
+            return Some(handshaking);
         }
         if !std::mem::take(&mut self.ack_due) {
             return None;
@@ -214,7 +214,7 @@ impl Sink {
             State::Resting { until } => {
                 (self.held.is_draining || self.is_settled()).then_some(*until)
             }
-            State::Connecting { since } | State::Greeting { since } => {
+            State::Connecting { since } | State::Handshaking { since } => {
                 Some(*since + self.config.handshake_timeout)
             }
             State::Streaming | State::AwaitingSnapshot(_) | State::Loading(_) => {
@@ -239,7 +239,7 @@ impl Sink {
                     self.connect(now);
                 }
             }
-            State::Connecting { since } | State::Greeting { since } => {
+            State::Connecting { since } | State::Handshaking { since } => {
                 if *since + self.config.handshake_timeout <= now {
                     self.lose(SinkReport::Silent, now);
                 }
@@ -287,10 +287,10 @@ impl Sink {
         if link != self.link || !matches!(self.state, State::Connecting { .. }) {
             return;
         }
-        self.state = State::Greeting { since: now };
+        self.state = State::Handshaking { since: now };
         let mut out = BytesMut::new();
         self.handshake().encode_with(self.pushes.wanted, &mut out);
-        self.greeting = Some(out.freeze());
+        self.handshaking = Some(out.freeze());
     }
 
     fn handshake(&self) -> Handshake {
@@ -304,7 +304,7 @@ impl Sink {
             shard: self.config.shard.map(|(shard, _)| shard.0),
             full: self.position.is_none(),
             port: self.config.port,
-            catch_up: self.aim.catch_up,
+            catch_up: self.upstream_filter.catch_up,
             ..Handshake::new(&self.config.id, offset)
         }
     }
@@ -353,7 +353,7 @@ impl Sink {
             self.effects.push_back(SinkEffect::SnapshotAbort);
         }
         self.input.clear();
-        (self.greeting, self.ack_due) = (None, false);
+        (self.handshaking, self.ack_due) = (None, false);
         (self.mark, self.epoch) = (None, None);
     }
 
@@ -365,13 +365,13 @@ impl Sink {
     }
 
     /// Sets which upstreams are accepted. To be followed by [`Sink::retarget`].
-    pub fn set_aim(&mut self, aim: Aim) {
-        self.aim = aim;
+    pub fn set_upstream_filter(&mut self, upstream_filter: UpstreamFilter) {
+        self.upstream_filter = upstream_filter;
     }
 
     /// Which upstreams are accepted.
-    pub fn aim(&self) -> Aim {
-        self.aim
+    pub fn upstream_filter(&self) -> UpstreamFilter {
+        self.upstream_filter
     }
 
     /// Whether the sink follows nobody.

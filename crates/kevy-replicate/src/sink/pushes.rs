@@ -90,7 +90,7 @@ impl Sink {
         let payload = Bytes::copy_from_slice(&self.input[payload]);
         let push = Push::parse(&self.input[kind], payload)?;
         self.input.advance(length);
-        if push == Push::Ordered && matches!(self.state, State::Greeting { .. }) {
+        if push == Push::Ordered && matches!(self.state, State::Handshaking { .. }) {
             self.pushes.is_ordered = self.pushes.wanted.cuts;
         } else if let Push::Cut(cut) = push {
             self.take_cut(cut, now);

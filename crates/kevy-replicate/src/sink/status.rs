@@ -32,7 +32,7 @@ impl Sink {
     pub fn status(&self, now: Instant) -> SinkStatus {
         let state = match &self.state {
             State::Stopped | State::Resting { .. } => "connect",
-            State::Connecting { .. } | State::Greeting { .. } => "connecting",
+            State::Connecting { .. } | State::Handshaking { .. } => "connecting",
             State::AwaitingSnapshot(_) | State::Loading(_) => "sync",
             State::Streaming if self.installing.is_some() => "sync",
             State::Streaming => "connected",

@@ -21,7 +21,7 @@ impl Source {
         let listener = open.listener;
         self.links.insert(link, open);
         // The limit applies per listener, because a client that reads each shard's keys separately connects to all of them.
-        let of_listener = self.links.values().filter(|of| of.listener == listener);
+        let of_listener = self.links.values().filter(|link| link.listener == listener);
         if of_listener.count() > self.max_links() {
             self.close(link, CloseReason::TooMany);
         }
@@ -123,7 +123,7 @@ impl Source {
 
     /// A replica asks for the stream.
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
-        let greets = |open: &Link| matches!(open.state, LinkState::Greeting);
+        let greets = |open: &Link| matches!(open.state, LinkState::Handshaking);
         if !self.links.get(&link).is_some_and(greets) {
             let text = "ERR REPLICATE was already sent on this connection";
             return self.refuse(link, text, CloseReason::Protocol);
@@ -261,9 +261,10 @@ impl Source {
         let before = slot.link.filter(|before| *before != link);
         slot.attach(link, continues, handshake.port);
         let capabilities = self.links.get(&link).map(|open| open.capabilities);
-        slot.is_outside = view.is_some() || capabilities.is_some_and(|of| of.members);
-        slot.needs_values = capabilities.is_none_or(|of| !of.derive);
-        slot.member = capabilities.and_then(|of| of.member);
+        slot.is_outside =
+            view.is_some() || capabilities.is_some_and(|capabilities| capabilities.members);
+        slot.needs_values = capabilities.is_none_or(|capabilities| !capabilities.derive);
+        slot.member = capabilities.and_then(|capabilities| capabilities.member);
         if let Some(before) = before {
             self.close(before, CloseReason::Replaced);
         }

@@ -27,7 +27,7 @@ pub struct LinkId(pub u64);
 #[derive(Debug)]
 pub(super) enum LinkState {
     /// The replica has not sent its handshake yet.
-    Greeting,
+    Handshaking,
     /// The replica waits for a snapshot to begin.
     Waiting {
         /// Whether the full sync was announced to the replica.
@@ -108,9 +108,9 @@ pub(super) struct Link {
     pub(super) outgoing_bytes: usize,
     /// When the replica last said something.
     pub(super) heard_at: Instant,
-    pub(super) beat_at: Instant,
+    pub(super) heartbeat_at: Instant,
     /// A heartbeat is due; on a connection that takes nothing they do not pile up.
-    pub(super) beat_due: bool,
+    pub(super) is_heartbeat_due: bool,
     pub(super) snapshot_attempts: u32,
     /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
     pub(super) synced_bytes: Option<usize>,
@@ -128,7 +128,7 @@ impl Link {
     pub(super) fn new(peer: String, now: Instant) -> Self {
         Self {
             peer,
-            state: LinkState::Greeting,
+            state: LinkState::Handshaking,
             listener: None,
             view: None,
             replica: None,
@@ -140,8 +140,8 @@ impl Link {
             outgoing: VecDeque::new(),
             outgoing_bytes: 0,
             heard_at: now,
-            beat_at: now + HEARTBEAT,
-            beat_due: false,
+            heartbeat_at: now + HEARTBEAT,
+            is_heartbeat_due: false,
             snapshot_attempts: 0,
             synced_bytes: None,
             is_suspect: false,
@@ -166,13 +166,13 @@ impl Link {
 
     /// Whether the replica follows the stream or is about to.
     pub(super) fn is_accepted(&self) -> bool {
-        !matches!(self.state, LinkState::Greeting | LinkState::Closing)
+        !matches!(self.state, LinkState::Handshaking | LinkState::Closing)
     }
 
-    pub(super) fn beat(&mut self, now: Instant) {
-        if self.beat_at <= now {
-            self.beat_at = now + HEARTBEAT;
-            self.beat_due = self.is_accepted();
+    pub(super) fn schedule_heartbeat(&mut self, now: Instant) {
+        if self.heartbeat_at <= now {
+            self.heartbeat_at = now + HEARTBEAT;
+            self.is_heartbeat_due = self.is_accepted();
             self.stalled_beats = self.stalled_beats.saturating_add(1);
         }
     }
@@ -182,12 +182,12 @@ impl Link {
     }
 
     pub(super) fn deadline(&self, config: &SourceConfig) -> Instant {
-        self.beat_at.min(self.patience_ends(config))
+        self.heartbeat_at.min(self.patience_ends(config))
     }
 
     fn patience_ends(&self, config: &SourceConfig) -> Instant {
         match self.state {
-            LinkState::Greeting => self.heard_at + HANDSHAKE_TIMEOUT,
+            LinkState::Handshaking => self.heard_at + HANDSHAKE_TIMEOUT,
             LinkState::Waiting { .. } | LinkState::Loading { .. } | LinkState::Live => {
                 self.heard_at + config.link_timeout
             }

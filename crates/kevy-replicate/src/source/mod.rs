@@ -387,7 +387,7 @@ impl Source {
     pub fn handle_timeout(&mut self, now: Instant) {
         let mut silent = Vec::new();
         for (id, link) in &mut self.links {
-            link.beat(now);
+            link.schedule_heartbeat(now);
             silent.extend(link.is_silent(now, &self.config).then_some(*id));
         }
         silent

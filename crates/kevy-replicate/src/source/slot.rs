@@ -260,7 +260,7 @@ impl Source {
             match link.filter(|link| now < link.heard_at + silence)?.state {
                 LinkState::Live => Some(slot.acked),
                 LinkState::Loading { offset, .. } => Some(offset),
-                LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+                LinkState::Handshaking | LinkState::Waiting { .. } | LinkState::Closing => None,
             }
         };
         let offsets = self.slots.values().filter_map(offset);
@@ -297,7 +297,7 @@ fn offset_on<'a>(slots: impl Iterator<Item = Progress<'a>>, count: usize, durabl
 
 fn state_name(state: &LinkState) -> &'static str {
     match state {
-        LinkState::Greeting | LinkState::Closing => "offline",
+        LinkState::Handshaking | LinkState::Closing => "offline",
         LinkState::Waiting { .. } => "wait_bgsave",
         LinkState::Loading { .. } => "send_bulk",
         LinkState::Live => "online",

@@ -144,7 +144,7 @@ impl Source {
             match link.state {
                 LinkState::Loading { offset, .. } => Some((offset + 1, bytes)),
                 LinkState::Live => Some((link.next, bytes)),
-                LinkState::Greeting | LinkState::Waiting { .. } | LinkState::Closing => None,
+                LinkState::Handshaking | LinkState::Waiting { .. } | LinkState::Closing => None,
             }
         });
         needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
@@ -201,7 +201,7 @@ impl Source {
                         replica: link.name(),
                     }
                 }
-                LinkState::Greeting
+                LinkState::Handshaking
                 | LinkState::Waiting { .. }
                 | LinkState::Loading { .. }
                 | LinkState::Live

@@ -40,16 +40,16 @@ impl Source {
             !link.outgoing.is_empty()
                 || link.members_due
                 || match link.state {
-                    LinkState::Waiting { announced } => !announced || link.beat_due,
-                    LinkState::Loading { .. } => link.beat_due,
+                    LinkState::Waiting { announced } => !announced || link.is_heartbeat_due,
+                    LinkState::Loading { .. } => link.is_heartbeat_due,
                     LinkState::Live => {
                         let (last, cut) = self.next_stretch(link);
-                        link.beat_due
+                        link.is_heartbeat_due
                             || (link.next <= last && !self.awaits_log(link))
                             || cut.is_some()
                             || link.publications.is_due(link.next)
                     }
-                    LinkState::Greeting | LinkState::Closing => false,
+                    LinkState::Handshaking | LinkState::Closing => false,
                 }
         })
     }
@@ -77,8 +77,8 @@ impl Source {
         };
         if unannounced {
             link.state = LinkState::Waiting { announced: true };
-        } else if link.beat_due && link.is_accepted() {
-            link.beat_due = false;
+        } else if link.is_heartbeat_due && link.is_accepted() {
+            link.is_heartbeat_due = false;
             let mut out = BytesMut::new();
             push_ping(&mut out, epoch, next_offset);
             link.queue(out.freeze());

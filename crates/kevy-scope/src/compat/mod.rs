@@ -14,6 +14,7 @@
 
 mod move_source;
 mod move_target;
+pub(crate) mod names;
 mod ownership;
 mod region;
 

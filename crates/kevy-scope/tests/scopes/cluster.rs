@@ -1,7 +1,7 @@
 //! Starting a cluster, and what its members answer.
 
 use super::world::{Options, World, id};
-use kevy_scope::{Answer, Handback, Mutation, Posture, ScopeIndex};
+use kevy_scope::{Answer, Handback, Mutation, ScopeIndex, ScopeRole};
 
 /// The scope `p:`, written by `a`, with `b` as its fallback.
 pub(crate) const P: &[u8] = b"p:1";
@@ -39,9 +39,9 @@ impl World {
             .answer(self.scope(), self.clock(member))
     }
 
-    pub(crate) fn posture(&self, member: usize) -> Posture {
+    pub(crate) fn posture(&self, member: usize) -> ScopeRole {
         let view = self.ownership(member).view(self.clock(member));
-        view.posture(self.scope())
+        view.scope_role(self.scope())
     }
 
     /// Writes a key, retrying as a client would until the answer is final. Returns whether it was accepted.

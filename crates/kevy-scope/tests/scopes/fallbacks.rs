@@ -2,7 +2,7 @@
 
 use super::cluster::{A, B, C, misdirected, quiesced, settled, world};
 use super::world::id;
-use kevy_scope::{Answer, Handback, Mutation, Posture};
+use kevy_scope::{Answer, Handback, Mutation, ScopeRole};
 
 #[test]
 fn a_fallback_takes_over_and_other_members_redirect_to_it() {
@@ -11,7 +11,7 @@ fn a_fallback_takes_over_and_other_members_redirect_to_it() {
     world.pass(3_000);
     assert_eq!(world.answer(B), misdirected(A));
     world.pass(4_000);
-    assert_eq!(world.posture(B), Posture::FirstWrite);
+    assert_eq!(world.posture(B), ScopeRole::FirstWrite);
     assert_eq!(world.answer(B), quiesced(B));
     assert_eq!(world.answer(C), misdirected(B));
     assert!(world.put(B));
@@ -23,7 +23,7 @@ fn a_writer_that_is_cut_off_is_fenced_before_its_fallback_writes() {
     let mut world = settled(Handback::Manual);
     assert!(world.put(A));
     world.isolate(A);
-    world.pass_until(|world| world.posture(B) == Posture::FirstWrite);
+    world.pass_until(|world| world.posture(B) == ScopeRole::FirstWrite);
     assert_eq!(world.answer(A), Answer::Fenced);
     assert!(!world.put(A) && world.put(B));
     world.is_clean();
@@ -52,11 +52,11 @@ fn a_fallback_that_wrote_nothing_cannot_move_the_scope() {
     let scope = world.scope();
     world.isolate(A);
     world.pass(8_000);
-    assert_eq!(world.posture(B), Posture::FirstWrite);
+    assert_eq!(world.posture(B), ScopeRole::FirstWrite);
     // The fallback must refuse the move, or it would pass its own copy off as the whole scope.
     world.move_scope(scope, C);
     world.pass(2_000);
-    assert_eq!(world.posture(B), Posture::FirstWrite);
+    assert_eq!(world.posture(B), ScopeRole::FirstWrite);
     world.cut.clear();
     world.pass(2_000);
     assert_eq!(world.answer(A), Answer::Here);
@@ -70,7 +70,7 @@ fn a_fallback_can_move_the_scope_only_after_its_first_write() {
     let scope = world.scope();
     world.crash(A);
     world.pass(8_000);
-    assert_eq!(world.posture(B), Posture::FirstWrite);
+    assert_eq!(world.posture(B), ScopeRole::FirstWrite);
     world.disk[B] = 1_000;
     let now = world.clock(B);
     world.process(B).member.handle_first_write(scope, now);
@@ -276,7 +276,7 @@ fn a_lease_grant_survives_a_crash_of_the_granting_member() {
     for (mutation, broken) in [(Mutation::None, false), (Mutation::ForgetGrant, true)] {
         let mut world = world(3, Handback::Manual, mutation);
         world.isolate(A);
-        world.pass_until(|world| world.posture(B) == Posture::FirstWrite);
+        world.pass_until(|world| world.posture(B) == ScopeRole::FirstWrite);
         // `c` has granted `b` the lease. It restarts and hears only `a`, which knows nothing of that.
         world.crash(C);
         world.isolate(B);
@@ -330,7 +330,7 @@ fn a_writer_that_resigns_is_replaced_before_its_lease_would_end() {
     world.resign(A, false);
     assert!(!world.put(A));
     world.pass(100);
-    assert_eq!(world.posture(B), Posture::FirstWrite);
+    assert_eq!(world.posture(B), ScopeRole::FirstWrite);
     world.crash(A);
     world.start(A);
     world.pass(1_000);

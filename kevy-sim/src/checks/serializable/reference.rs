@@ -5,7 +5,7 @@
 use crate::reply::{Reply, Request, elements, request};
 use crate::turmoil_host::NodeClock;
 use bytes::BytesMut;
-use kevy_node::host::{Door, Peer, Slot};
+use kevy_node::host::{ConnectionKind, Peer, Slot};
 use kevy_node::internal::{ShardConfig, Tuning};
 use kevy_node::replication::ReplicationConfig;
 use kevy_node::settings::internal::Settings;
@@ -214,7 +214,7 @@ fn one_shard(connections: usize) -> Shard {
     let mut shard = Shard::create(config, &kevy_node::shard::GroupMemory::default());
     for index in 0..connections {
         let peer = Peer {
-            door: Door::Main,
+            door: ConnectionKind::Main,
             address: String::new(),
             local_address: String::new(),
             local_ip: None,

@@ -128,7 +128,11 @@ impl Shared {
         Sample {
             at: Duration::from_nanos(now.nanos),
             shards: self.shards.iter().map(of_shard).collect(),
-            commands: self.shards.iter().map(|of| of.commands.load(Relaxed)).sum(),
+            commands: self
+                .shards
+                .iter()
+                .map(|shard| shard.commands.load(Relaxed))
+                .sum(),
             available: None,
         }
     }
@@ -193,7 +197,7 @@ impl Gauge {
     /// How many shards have lately worked for much of the time, for whatever clients.
     pub(crate) fn loaded_shards(&self, now: Instant) -> usize {
         let all = self.shared.shards.iter();
-        all.filter(|of| of.loaded_until.load(Relaxed) > now.nanos)
+        all.filter(|shard| shard.loaded_until.load(Relaxed) > now.nanos)
             .count()
     }
 

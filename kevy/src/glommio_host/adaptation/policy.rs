@@ -173,7 +173,10 @@ impl Policy {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);
-        let Some(whole) = self.window_from(0).filter(|of| of.length >= SHORT_WINDOW) else {
+        let Some(whole) = self
+            .window_from(0)
+            .filter(|window| window.length >= SHORT_WINDOW)
+        else {
             return Vec::new();
         };
         if self.active == 1 && whole.client_load < WATCHED {
@@ -223,7 +226,10 @@ impl Policy {
     /// From the sample at `first` to the newest; `None` if no time lies between them.
     fn window_from(&self, first: usize) -> Option<Window> {
         let (first, last) = (&self.samples[first], self.samples.back()?);
-        let length = last.at.checked_sub(first.at).filter(|of| !of.is_zero())?;
+        let length = last
+            .at
+            .checked_sub(first.at)
+            .filter(|length| !length.is_zero())?;
         let part =
             |then: Duration, now: Duration| now.saturating_sub(then).div_duration_f64(length);
         let shards = first.shards.iter().zip(&last.shards);
@@ -250,8 +256,10 @@ impl Policy {
         let windows = (0..self.samples.len())
             .rev()
             .filter_map(|first| self.window_from(first));
-        let saturated = windows.take_while(|of| of.client_load >= SATURATED);
-        saturated.last().filter(|of| of.length >= SHORT_WINDOW)
+        let saturated = windows.take_while(|window| window.client_load >= SATURATED);
+        saturated
+            .last()
+            .filter(|window| window.length >= SHORT_WINDOW)
     }
 
     /// Makes more shards active if cores are free, at most twice as many.

@@ -2,7 +2,7 @@
 
 use super::super::listener::Accepted;
 use super::{Arrival, FIRST_LISTENER, Network};
-use kevy_node::host::{Door, Event, Peer};
+use kevy_node::host::{ConnectionKind, Event, Peer};
 use mio::unix::SourceFd;
 use mio::{Interest, Token};
 use rustix::fd::AsRawFd;
@@ -21,7 +21,7 @@ impl Network {
         let is_inactive = self.is_inactive();
         let all = self.listeners.iter().zip(&mut self.is_watched);
         for (index, (listener, is_watched)) in all.enumerate() {
-            let is_ours = listener.door() != Door::Main || !is_inactive;
+            let is_ours = listener.door() != ConnectionKind::Main || !is_inactive;
             let source = &mut SourceFd(&listener.socket().as_raw_fd());
             if is_ours && !*is_watched {
                 let token = Token(FIRST_LISTENER + index);
@@ -100,7 +100,13 @@ impl Network {
         }
     }
 
-    fn admit(&mut self, accepted: Accepted, door: Door, is_surplus: bool, events: &mut Vec<Event>) {
+    fn admit(
+        &mut self,
+        accepted: Accepted,
+        door: ConnectionKind,
+        is_surplus: bool,
+        events: &mut Vec<Event>,
+    ) {
         let counted = door.is_for_clients().then(|| self.count.enter());
         let (counted, connected_total) = counted.unzip();
         let peer = Peer {
@@ -119,7 +125,7 @@ impl Network {
             peer,
             counted,
         };
-        if matches!(door, Door::Main | Door::Unix) && !is_surplus {
+        if matches!(door, ConnectionKind::Main | ConnectionKind::Unix) && !is_surplus {
             self.place(arrival, events);
         } else {
             self.register(arrival, None, events);

@@ -65,7 +65,7 @@ impl Network {
     /// Whether the shard has clients of the main port or the Unix socket.
     #[inline]
     pub(crate) fn has_clients(&self) -> bool {
-        (self.balancer.as_ref()).is_some_and(|of| of.clients(of.own()) > 0)
+        (self.balancer.as_ref()).is_some_and(|balancer| balancer.clients(balancer.own()) > 0)
     }
 
     /// Traffic from before the previous period no longer counts.
@@ -87,7 +87,7 @@ impl Network {
     }
 
     pub(super) fn is_inactive(&self) -> bool {
-        (self.balancer.as_ref()).is_some_and(|of| !of.is_target(of.own()))
+        (self.balancer.as_ref()).is_some_and(|balancer| !balancer.is_target(balancer.own()))
     }
 
     /// Adjusts this shard's listeners and connections to whether it is active.
@@ -105,8 +105,12 @@ impl Network {
 
     /// Chooses connections that have about the `share` of the recent traffic, for the shard `to`.
     pub(crate) fn transfer(&mut self, to: usize, share: f64) {
-        let weight = |of: &Connection| of.traffic.as_of(self.period).iter().sum::<usize>() as f64;
-        let weights = self.movable().map(|(slot, of)| (slot, weight(of)));
+        let weight = |connection: &Connection| {
+            connection.traffic.as_of(self.period).iter().sum::<usize>() as f64
+        };
+        let weights = self
+            .movable()
+            .map(|(slot, connection)| (slot, weight(connection)));
         for slot in choose(weights.collect(), share) {
             self.ask_to_move(slot, Destination::Shard(to));
         }
@@ -208,7 +212,14 @@ impl Network {
 
     fn movable(&self) -> impl Iterator<Item = (Slot, &Connection)> {
         let all = (0..).map(Slot).zip(&self.connections);
-        all.filter_map(|(slot, of)| Some((slot, of.as_ref().filter(|of| of.assigned.is_some())?)))
+        all.filter_map(|(slot, other)| {
+            Some((
+                slot,
+                other
+                    .as_ref()
+                    .filter(|connection| connection.assigned.is_some())?,
+            ))
+        })
     }
 }
 

@@ -14,7 +14,7 @@ fn refusing() -> (socket2::Socket, SocketAddr) {
     (socket, address)
 }
 
-fn listener(door: Door) -> (Listener, SocketAddr) {
+fn listener(door: ConnectionKind) -> (Listener, SocketAddr) {
     let socket = TcpListener::bind("127.0.0.1:0").unwrap();
     socket.set_nonblocking(true).unwrap();
     let address = socket.local_addr().unwrap();
@@ -26,7 +26,7 @@ fn listener(door: Door) -> (Listener, SocketAddr) {
 async fn until(host: &mut GlommioHost, mut is_done: impl FnMut(&mut GlommioHost, Event) -> bool) {
     let mut events = Vec::new();
     loop {
-        host.wait(patience(host), &mut events).await.unwrap();
+        host.wait(wait_limit(host), &mut events).await.unwrap();
         let mut done = false;
         for event in events.drain(..) {
             done |= is_done(host, event);
@@ -68,7 +68,10 @@ async fn serve_one_replica(mut host: GlommioHost) {
     until(&mut host, |host, event| {
         let Event::Readable(slot) = event else {
             let (slot, peer) = connected(event);
-            assert_eq!((peer.door, peer.connected_total), (Door::Replication, 0));
+            assert_eq!(
+                (peer.door, peer.connected_total),
+                (ConnectionKind::Replication, 0)
+            );
             assert_eq!(host.send_bytes(slot, b"welcome"), Sent::Bytes(7));
             replica = Some(slot);
             return false;
@@ -102,7 +105,10 @@ async fn follow(mut host: GlommioHost, address: String) {
             return heard == b"welcome, got it";
         }
         let (slot, peer) = connected(event);
-        assert_eq!((peer.door, peer.connected_total), (Door::Upstream(7), 0));
+        assert_eq!(
+            (peer.door, peer.connected_total),
+            (ConnectionKind::Upstream(7), 0)
+        );
         assert!(peer.address.starts_with("127.0.0.1:"), "{peer:?}");
         assert_ne!(peer.address, peer.local_address);
         assert_eq!(host.send_bytes(slot, b"hello"), Sent::Bytes(5));
@@ -116,7 +122,7 @@ async fn follow(mut host: GlommioHost, address: String) {
 #[test]
 fn a_shard_follows_another_by_address_and_by_name() {
     for by_name in [false, true] {
-        let (listener, address) = listener(Door::Replication);
+        let (listener, address) = listener(ConnectionKind::Replication);
         let (mut parts, _doorbells, count) = parts(vec![vec![listener], vec![]]);
         let primary = on_executor(parts.remove(0), serve_one_replica);
         let address = if by_name {
@@ -144,7 +150,7 @@ fn an_unreachable_address_is_reported_once_and_frees_its_slot() {
     ];
     let reasons = Arc::new(Mutex::new(BTreeMap::new()));
     let (asked, told) = (addresses.clone(), Arc::clone(&reasons));
-    let (listener, address) = listener(Door::Main);
+    let (listener, address) = listener(ConnectionKind::Main);
     let (mut parts, _doorbells, _) = parts(vec![vec![listener]]);
     let shard = on_executor(parts.remove(0), move |mut host| async move {
         for (number, (address, _)) in (0..).zip(&asked) {
@@ -179,7 +185,7 @@ fn an_unreachable_address_is_reported_once_and_frees_its_slot() {
 
 #[test]
 fn concurrent_connect_attempts_are_limited() {
-    let (listener, address) = listener(Door::Replication);
+    let (listener, address) = listener(ConnectionKind::Replication);
     let (mut parts, _doorbells, _) = parts(vec![vec![listener]]);
     let shard = on_executor(parts.remove(0), move |mut host| async move {
         let asked = kevy_node::host::MAX_CONNECTS as u64 + 3;
@@ -190,7 +196,7 @@ fn concurrent_connect_attempts_are_limited() {
                 let (_, reason) = not_connected(event);
                 assert!(reason.contains("too many"), "{reason}");
                 refused += 1;
-            } else if connected(event).1.door == Door::Replication {
+            } else if connected(event).1.door == ConnectionKind::Replication {
                 accepted += 1;
             } else {
                 made += 1;
@@ -201,7 +207,7 @@ fn concurrent_connect_attempts_are_limited() {
         assert_eq!(refused, 3);
         host.connect(99, &address.to_string());
         until(&mut host, |_, event| {
-            matches!(event, Event::Connected { peer, .. } if peer.door == Door::Upstream(99))
+            matches!(event, Event::Connected { peer, .. } if peer.door == ConnectionKind::Upstream(99))
         })
         .await;
     });

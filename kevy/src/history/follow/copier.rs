@@ -42,7 +42,7 @@ impl Copier {
         );
         let newest = tracks(directory)?
             .into_iter()
-            .rfind(|name| parse_name(name).is_some_and(|(_, of)| of == server));
+            .rfind(|name| parse_name(name).is_some_and(|(_, origin)| origin == server));
         let track = newest.and_then(|name| {
             let resumed = at_once(Track::resume(&mut FileDisk::new(&directory.join(&name))));
             Some((

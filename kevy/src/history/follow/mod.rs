@@ -288,7 +288,7 @@ fn addresses(server: &Endpoint, info: &Info) -> Vec<String> {
             .filter_map(|replica| Endpoint::tcp(replica.text("ip")?, replica.text("port")?));
         return replicas
             .chain([server.clone()])
-            .map(|of| of.to_string())
+            .map(|address| address.to_string())
             .collect();
     }
     members

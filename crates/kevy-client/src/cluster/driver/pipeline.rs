@@ -3,7 +3,7 @@
 use super::Driver;
 use crate::call::Wait;
 use crate::cluster::redirect::{is_redirect, lacks_replicas};
-use crate::cluster::router::{Journey, Outcomes, by_target, note_failure};
+use crate::cluster::router::{Outcomes, RoutedCall, by_target, note_failure};
 use crate::link::{Failure, LinkOwner};
 use crate::pipeline::window;
 use crate::{Address, Call, KevyError, KevyResult, Reply};
@@ -14,17 +14,17 @@ type Group = (Address, Vec<usize>);
 impl<C: LinkOwner> Driver<C> {
     /// Carries out a pipeline: window by window at all shards, then what has to be sent again one by one, in order.
     pub(crate) async fn run(&mut self, calls: &[Call]) -> KevyResult<Vec<Reply>> {
-        let (mut journeys, mut groups) = self.deal(calls);
+        let (mut routed_calls, mut groups) = self.deal(calls);
         if self.router.wants_refresh(self.refreshed_at.elapsed()) {
             self.refresh().await;
-            (journeys, groups) = self.deal(calls);
+            (routed_calls, groups) = self.deal(calls);
         }
         let mut outcomes: Outcomes = calls.iter().map(|_| None).collect();
         let mut rest: Vec<&[usize]> = Vec::with_capacity(groups.len());
         for (target, all) in &groups {
-            self.note_transactions(target, all, &mut journeys);
+            self.note_transactions(target, all, &mut routed_calls);
             if let Err(error) = self.begin(target, all, calls).await {
-                note_failure(&journeys, all, Failure::unsent(error), &mut outcomes);
+                note_failure(&routed_calls, all, Failure::unsent(error), &mut outcomes);
                 rest.push(&[]);
             } else {
                 rest.push(all);
@@ -43,43 +43,51 @@ impl<C: LinkOwner> Driver<C> {
                 let target = &groups[index].0;
                 let collected = self.collect(target, now, begun, &mut outcomes).await;
                 if let Err((at, failure)) = collected {
-                    note_failure(&journeys, &now[at..], failure, &mut outcomes);
+                    note_failure(&routed_calls, &now[at..], failure, &mut outcomes);
                     // Later commands for this node are held back, so that they cannot overtake the failed ones.
                     rest[index] = &[];
                 }
             }
         }
-        self.vet(&mut journeys, &outcomes).await;
+        self.vet(&mut routed_calls, &outcomes).await;
         let mut replies = Vec::with_capacity(calls.len());
         let mut has_waited = false;
-        for (mut journey, outcome) in journeys.into_iter().zip(outcomes) {
+        for (mut routed, outcome) in routed_calls.into_iter().zip(outcomes) {
             if has_waited {
-                journey.make_late();
+                routed.make_late();
             }
             has_waited |=
                 matches!(&outcome, Some(Ok(reply)) if is_redirect(reply) || lacks_replicas(reply));
-            replies.push(self.finish(journey, outcome).await?);
+            replies.push(self.finish(routed, outcome).await?);
         }
         Ok(replies)
     }
 
-    fn deal<'a>(&mut self, calls: &'a [Call]) -> (Vec<Journey<'a>>, Vec<Group>) {
-        let journeys: Vec<_> = calls.iter().map(|call| self.router.depart(call)).collect();
-        let groups = by_target(&journeys);
+    fn deal<'a>(&mut self, calls: &'a [Call]) -> (Vec<RoutedCall<'a>>, Vec<Group>) {
+        let routed_calls: Vec<_> = calls
+            .iter()
+            .map(|call| self.router.begin_call(call))
+            .collect();
+        let groups = by_target(&routed_calls);
         for (target, _) in &groups {
             self.drop_if_ended(target);
         }
-        (journeys, groups)
+        (routed_calls, groups)
     }
 
     /// Marks the commands from `MULTI` to `EXEC` as not retryable, since a retry would run outside the transaction.
-    fn note_transactions(&mut self, target: &Address, all: &[usize], journeys: &mut [Journey<'_>]) {
+    fn note_transactions(
+        &mut self,
+        target: &Address,
+        all: &[usize],
+        routed_calls: &mut [RoutedCall<'_>],
+    ) {
         let mut open = self.transaction(target);
         for at in all {
             let before = open;
-            open = open.after(journeys[*at].call());
+            open = open.after(routed_calls[*at].call());
             if before.multi || open.multi {
-                journeys[*at].make_last();
+                routed_calls[*at].make_last();
             }
         }
     }
@@ -122,39 +130,37 @@ impl<C: LinkOwner> Driver<C> {
     }
 
     /// Probes whether script errors are really refusals by the server. This precedes any wait, during which a refusal could end.
-    async fn vet(&mut self, journeys: &mut [Journey<'_>], outcomes: &Outcomes) {
-        for (journey, outcome) in journeys.iter_mut().zip(outcomes) {
+    async fn vet(&mut self, routed_calls: &mut [RoutedCall<'_>], outcomes: &Outcomes) {
+        for (routed, outcome) in routed_calls.iter_mut().zip(outcomes) {
             let Some(Ok(reply @ Reply::Error(_))) = outcome else {
                 continue;
             };
             // On a connection that is left in `MULTI` the question would be queued.
-            let is_queued = journey.is_last() || self.transaction(journey.target()).multi;
-            let is_vouched = match self.clients.get_mut(journey.target()) {
-                Some(client) if !is_queued => {
-                    client.link().vouches_for(journey.call(), reply).await
-                }
+            let is_queued = routed.is_last() || self.transaction(routed.target()).multi;
+            let is_vouched = match self.clients.get_mut(routed.target()) {
+                Some(client) if !is_queued => client.link().vouches_for(routed.call(), reply).await,
                 Some(_) | None => false,
             };
             if !is_vouched {
-                journey.make_last();
+                routed.make_last();
             }
         }
     }
 
     async fn finish(
         &mut self,
-        mut journey: Journey<'_>,
+        mut routed: RoutedCall<'_>,
         outcome: Option<Result<Reply, Failure>>,
     ) -> KevyResult<Reply> {
         let outcome = match outcome {
             Some(outcome) => outcome,
-            None if journey.is_last() => return Err(KevyError::Closed),
+            None if routed.is_last() => return Err(KevyError::Closed),
             None => {
                 // An earlier command may have found the new owner.
-                journey = self.depart(journey.call()).await;
-                self.attempt(&mut journey).await
+                routed = self.begin_call(routed.call()).await;
+                self.attempt(&mut routed).await
             }
         };
-        self.carry(journey, outcome).await
+        self.carry(routed, outcome).await
     }
 }

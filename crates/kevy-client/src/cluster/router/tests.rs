@@ -48,26 +48,26 @@ fn get() -> Call {
 #[test]
 fn commands_go_to_the_owner_of_their_key() {
     let router = router();
-    assert_eq!(router.depart(&set()).target(), &address(2));
-    assert_eq!(router.depart(&Call::read("PING")).target(), &address(1));
+    assert_eq!(router.begin_call(&set()).target(), &address(2));
+    assert_eq!(router.begin_call(&Call::read("PING")).target(), &address(1));
     let elsewhere = Call::read("PING").routed_by(b"foo");
-    assert_eq!(router.depart(&elsewhere).target(), &address(2));
+    assert_eq!(router.begin_call(&elsewhere).target(), &address(2));
 }
 
 #[test]
 fn moved_changes_the_owner_and_asks_for_the_topology() {
     let mut router = router();
     let call = set();
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
     assert!(
         router
-            .arrive(&mut journey, error("MOVED 12182 h:3"))
+            .arrive(&mut routed, error("MOVED 12182 h:3"))
             .is_none()
     );
-    assert_eq!(journey.target(), &address(3));
-    assert!(journey.take_refresh() && !journey.take_refresh());
-    assert_eq!(router.depart(&call).target(), &address(3));
-    let end = router.arrive(&mut journey, Ok(Reply::OK));
+    assert_eq!(routed.target(), &address(3));
+    assert!(routed.take_refresh() && !routed.take_refresh());
+    assert_eq!(router.begin_call(&call).target(), &address(3));
+    let end = router.arrive(&mut routed, Ok(Reply::OK));
     assert!(matches!(end, Some(Ok(Reply::Simple(_)))));
 }
 
@@ -75,20 +75,16 @@ fn moved_changes_the_owner_and_asks_for_the_topology() {
 fn an_ask_redirect_applies_to_one_request_only() {
     let mut router = router();
     let call = set();
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
+    assert!(router.arrive(&mut routed, error("ASK 12182 h:3")).is_none());
+    assert!(routed.is_asking() && !routed.take_refresh());
+    assert_eq!(router.begin_call(&call).target(), &address(2));
     assert!(
         router
-            .arrive(&mut journey, error("ASK 12182 h:3"))
+            .arrive(&mut routed, error("TRYAGAIN later"))
             .is_none()
     );
-    assert!(journey.is_asking() && !journey.take_refresh());
-    assert_eq!(router.depart(&call).target(), &address(2));
-    assert!(
-        router
-            .arrive(&mut journey, error("TRYAGAIN later"))
-            .is_none()
-    );
-    assert!(!journey.is_asking());
+    assert!(!routed.is_asking());
 }
 
 #[test]
@@ -96,26 +92,26 @@ fn the_writer_of_a_prefix_is_remembered() {
     let mut router = router();
     let key = b"app:billing:1";
     let call = Call::write("SET").key(key).arg("v");
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
     let outcome = error("MISDIRECTED writer is far:7");
-    assert!(router.arrive(&mut journey, outcome).is_none());
+    assert!(router.arrive(&mut routed, outcome).is_none());
     let far = Address::new("far", 7);
-    assert_eq!(journey.target(), &far);
+    assert_eq!(routed.target(), &far);
     let sister = Call::write("DEL").key(b"app:billing:2");
-    assert_eq!(router.depart(&sister).target(), &far);
+    assert_eq!(router.begin_call(&sister).target(), &far);
     assert!(router.knows(&far));
     // That node's `MOVED` applies to its own cluster, not to this one.
     assert!(
         router
-            .arrive(&mut journey, error("MOVED 12182 far:8"))
+            .arrive(&mut routed, error("MOVED 12182 far:8"))
             .is_none()
     );
-    assert_eq!(router.depart(&set()).target(), &address(2));
+    assert_eq!(router.begin_call(&set()).target(), &address(2));
     // Reads of the prefix go to its writer too, but writes of other prefixes do not.
     let read = Call::read("GET").key(key);
-    assert_eq!(router.depart(&read).target(), &far);
+    assert_eq!(router.begin_call(&read).target(), &far);
     let other = Call::write("SET").key(b"app:auth:1").arg("v");
-    assert_ne!(router.depart(&other).target(), &far);
+    assert_ne!(router.begin_call(&other).target(), &far);
 }
 
 /// For each response of the writer `far:7`, checks whether it is forgotten and whether the command is retried.
@@ -141,10 +137,10 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
         let mut router = router();
         let far = Address::new("far", 7);
         router.writers.remember(&write, &far);
-        let mut journey = router.depart(call);
-        let end = router.arrive(&mut journey, outcome);
+        let mut routed = router.begin_call(call);
+        let end = router.arrive(&mut routed, outcome);
         assert_eq!(end.is_none(), again, "{case}");
-        assert_eq!(journey.take_refresh(), again, "{case}");
+        assert_eq!(routed.take_refresh(), again, "{case}");
         assert_eq!(router.knows(&far), !forgotten, "{case}");
         if !again {
             assert_eq!(router.is_stale(), forgotten, "{case}");
@@ -157,15 +153,15 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
             .learn(all, Reply::Array(scopes.into()), &address(1))
             .unwrap();
         assert!(!router.is_stale());
-        router.reroute(&mut journey);
+        router.reroute(&mut routed);
         let next = Address::new("next", 8);
-        assert_eq!(journey.target() == &next, again, "{case}");
-        assert_eq!(router.depart(call).target(), &next);
+        assert_eq!(routed.target() == &next, again, "{case}");
+        assert_eq!(router.begin_call(call).target(), &next);
     }
     // The same refusal from a node of the cluster itself is returned to the caller.
     let mut router = router();
-    let mut journey = router.depart(&write);
-    let end = router.arrive(&mut journey, error("READONLY no"));
+    let mut routed = router.begin_call(&write);
+    let end = router.arrive(&mut routed, error("READONLY no"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -173,15 +169,15 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
 fn a_quiesced_prefix_is_tried_again_after_a_pause_and_a_bounded_number_of_times() {
     let mut router = router();
     let call = set();
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
     for _ in 0..router.options.max_pauses {
         let outcome = error("QUIESCED migrating to h:3");
-        assert!(router.arrive(&mut journey, outcome).is_none());
-        let pause = journey.take_pause().unwrap();
+        assert!(router.arrive(&mut routed, outcome).is_none());
+        let pause = routed.take_pause().unwrap();
         assert!(pause <= router.options.pause && pause >= router.options.pause / 2);
-        assert_eq!(journey.target(), &address(2));
+        assert_eq!(routed.target(), &address(2));
     }
-    let end = router.arrive(&mut journey, error("QUIESCED migrating to h:3"));
+    let end = router.arrive(&mut routed, error("QUIESCED migrating to h:3"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -189,15 +185,15 @@ fn a_quiesced_prefix_is_tried_again_after_a_pause_and_a_bounded_number_of_times(
 fn redirects_are_bounded() {
     let mut router = router();
     let call = set();
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
     for _ in 0..router.options.max_redirects {
         assert!(
             router
-                .arrive(&mut journey, error("MOVED 12182 h:3"))
+                .arrive(&mut routed, error("MOVED 12182 h:3"))
                 .is_none()
         );
     }
-    let end = router.arrive(&mut journey, error("MOVED 12182 h:3"));
+    let end = router.arrive(&mut routed, error("MOVED 12182 h:3"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -211,15 +207,15 @@ fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
         (&get, true, true),
         (&get, false, true),
     ] {
-        let mut journey = router.depart(call);
-        let end = router.arrive(&mut journey, cut(sent));
+        let mut routed = router.begin_call(call);
+        let end = router.arrive(&mut routed, cut(sent));
         assert_eq!(end.is_none(), again, "{call:?} {sent}");
-        assert_eq!(journey.take_pause().is_some(), again);
-        assert_eq!(journey.take_refresh(), again);
+        assert_eq!(routed.take_pause().is_some(), again);
+        assert_eq!(routed.take_refresh(), again);
     }
-    let mut journey = router.depart(&get);
+    let mut routed = router.begin_call(&get);
     let error = KevyError::TimedOut;
-    let end = router.arrive(&mut journey, Err(Failure { error, sent: true }));
+    let end = router.arrive(&mut routed, Err(Failure { error, sent: true }));
     assert!(matches!(end, Some(Err(KevyError::TimedOut))));
 }
 
@@ -227,11 +223,11 @@ fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
 fn failures_are_bounded_and_commands_without_key_try_every_node() {
     let mut router = router();
     let call = Call::read("PING");
-    let mut journey = router.depart(&call);
-    let mut targets = vec![journey.target().clone()];
-    while router.arrive(&mut journey, cut(false)).is_none() {
-        router.reroute(&mut journey);
-        targets.push(journey.target().clone());
+    let mut routed = router.begin_call(&call);
+    let mut targets = vec![routed.target().clone()];
+    while router.arrive(&mut routed, cut(false)).is_none() {
+        router.reroute(&mut routed);
+        targets.push(routed.target().clone());
     }
     assert_eq!(targets.len(), 1 + router.options.max_failures as usize);
     assert!(targets.contains(&address(1)) && targets.contains(&address(2)));
@@ -241,15 +237,15 @@ fn failures_are_bounded_and_commands_without_key_try_every_node() {
 fn clusterdown_refreshes_the_topology() {
     let mut router = router();
     let call = set();
-    let mut journey = router.depart(&call);
+    let mut routed = router.begin_call(&call);
     let outcome = error("CLUSTERDOWN Hash slot not served");
-    assert!(router.arrive(&mut journey, outcome).is_none());
-    assert!(journey.take_pause().is_some() && journey.take_refresh());
+    assert!(router.arrive(&mut routed, outcome).is_none());
+    assert!(routed.take_pause().is_some() && routed.take_refresh());
     let reply = slots(&[(0, 16383, 5)]);
     router.learn(reply, no_scopes(), &address(9)).unwrap();
-    router.reroute(&mut journey);
-    assert_eq!(journey.target(), &address(5));
-    assert_eq!(router.informants(), [9, 1, 2, 5].map(address));
+    router.reroute(&mut routed);
+    assert_eq!(routed.target(), &address(5));
+    assert_eq!(router.topology_sources(), [9, 1, 2, 5].map(address));
 }
 
 #[test]
@@ -257,7 +253,7 @@ fn a_pipeline_is_split_among_nodes_in_order() {
     let router = router();
     let keys: [&[u8]; 4] = [b"foo", b"bar", b"{foo}1", b"{bar}1"];
     let calls: Vec<_> = keys.iter().map(|key| Call::read("GET").key(key)).collect();
-    let journeys: Vec<_> = calls.iter().map(|call| router.depart(call)).collect();
-    let groups = by_target(&journeys);
+    let routed_calls: Vec<_> = calls.iter().map(|call| router.begin_call(call)).collect();
+    let groups = by_target(&routed_calls);
     assert_eq!(groups, [(address(2), vec![0, 2]), (address(1), vec![1, 3])]);
 }

@@ -194,7 +194,7 @@ impl Site {
                 ..Copy::default()
             },
         );
-        (local.synced, local.wishes.priority) =
+        (local.synced, local.preferences.priority) =
             (position, is_incumbent.then_some(0).or(self.priority));
         group.advance(0, self.now);
         let (domain, peers) = group.domain_mut(0);

@@ -26,7 +26,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
 
 /// What happens to the expiry of the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum ExpiryRequest {
     /// No option: `HGETEX` leaves it, `HSETEX` removes it.
     Unsaid,
     /// `PERSIST`.
@@ -37,7 +37,7 @@ enum Wish {
     At(UnixMillis),
 }
 
-impl Wish {
+impl ExpiryRequest {
     /// Reads `EX|PX|EXAT|PXAT time` or `lone` at the start of `rest`; says how many arguments that are, 0 if it is something else.
     fn read(
         &mut self,
@@ -107,13 +107,13 @@ fn hgetdel(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     edit(cx, key, |_, _, _| ())?;
-    let mut wish = Wish::Unsaid;
+    let mut expiry_request = ExpiryRequest::Unsaid;
     let names = in_any_order(
         args.skip(2),
         |rest| counted(rest, 1, BAD_COUNT),
-        |rest| wish.read(cx, (args, rest), ("PERSIST", Wish::Persist)),
+        |rest| expiry_request.read(cx, (args, rest), ("PERSIST", ExpiryRequest::Persist)),
     )?;
-    let passed = wish.has_passed(cx);
+    let passed = expiry_request.has_passed(cx);
     let mut changed = Vec::new();
     // A field may be named many times. Beyond the limit the reply is dropped, so nothing more is copied.
     let mut room = Some(cx.reply.limit());
@@ -122,10 +122,10 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             let field = hash.get(name, now_ms)?;
             let value = room.map(|_| field.value.to_vec()).unwrap_or_default();
             room = room.and_then(|room| room.checked_sub(value.len()));
-            let (had, deadline) = (field.deadline.is_some(), wish_for(wish));
+            let (had, deadline) = (field.deadline.is_some(), wish_for(expiry_request));
             if passed {
                 hash.remove(name, now_ms);
-            } else if deadline.is_some() || wish == Wish::Persist && had {
+            } else if deadline.is_some() || expiry_request == ExpiryRequest::Persist && had {
                 hash.set_deadline(name, deadline, now_ms);
             } else {
                 return Some(value);
@@ -141,10 +141,10 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             values.get(at).is_some_and(Option::is_some)
         });
     } else if !changed.is_empty() {
-        emit_deadline(cx, key, wish_for(wish), changed);
-        let event = match wish {
-            Wish::At(_) => "hexpire",
-            Wish::Persist | Wish::Keep | Wish::Unsaid => "hpersist",
+        emit_deadline(cx, key, wish_for(expiry_request), changed);
+        let event = match expiry_request {
+            ExpiryRequest::At(_) => "hexpire",
+            ExpiryRequest::Persist | ExpiryRequest::Keep | ExpiryRequest::Unsaid => "hpersist",
         };
         cx.keyspace.note_event(EventClasses::HASH, event, key);
     }
@@ -152,10 +152,10 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-fn wish_for(wish: Wish) -> Option<i64> {
-    match wish {
-        Wish::At(at) => Some(at.0),
-        Wish::Unsaid | Wish::Persist | Wish::Keep => None,
+fn wish_for(expiry_request: ExpiryRequest) -> Option<i64> {
+    match expiry_request {
+        ExpiryRequest::At(at) => Some(at.0),
+        ExpiryRequest::Unsaid | ExpiryRequest::Persist | ExpiryRequest::Keep => None,
     }
 }
 
@@ -165,7 +165,7 @@ struct Order<'a> {
     must_exist: Option<bool>,
     /// Whether the key must exist or must not: Valkey's `XX` and `NX`.
     key_must_exist: Option<bool>,
-    wish: Wish,
+    expiry_request: ExpiryRequest,
     /// Names and values in turn.
     pairs: Args<'a>,
 }
@@ -173,7 +173,8 @@ struct Order<'a> {
 impl<'a> Order<'a> {
     /// Reads `[NX|XX] [FNX|FXX] [EX time|PX time|EXAT time|PXAT time|KEEPTTL] FIELDS count field value ...`
     fn read(cx: &mut Context<'_>, args: Args<'a>) -> Result<Self, ErrorReply> {
-        let (mut must_exist, mut key_must_exist, mut wish) = (None, None, Wish::Unsaid);
+        let (mut must_exist, mut key_must_exist, mut expiry_request) =
+            (None, None, ExpiryRequest::Unsaid);
         let option = |rest: Args<'a>| {
             if is(rest.at(0), "nx") || is(rest.at(0), "xx") {
                 let exist = is(rest.at(0), "xx");
@@ -182,7 +183,7 @@ impl<'a> Order<'a> {
             }
             let exist = is(rest.at(0), "fxx");
             if !exist && !is(rest.at(0), "fnx") {
-                return wish.read(cx, (args, rest), ("KEEPTTL", Wish::Keep));
+                return expiry_request.read(cx, (args, rest), ("KEEPTTL", ExpiryRequest::Keep));
             }
             match must_exist.replace(exist) {
                 None => Ok(1),
@@ -195,7 +196,7 @@ impl<'a> Order<'a> {
         Ok(Self {
             must_exist,
             key_must_exist,
-            wish,
+            expiry_request,
             pairs,
         })
     }
@@ -220,10 +221,10 @@ impl<'a> Order<'a> {
         let set = |at: usize| {
             let name = self.pairs.at(at);
             let kept = hash.get(name, now_ms).and_then(|field| field.deadline);
-            let deadline = if self.wish == Wish::Keep {
+            let deadline = if self.expiry_request == ExpiryRequest::Keep {
                 kept
             } else {
-                wish_for(self.wish)
+                wish_for(self.expiry_request)
             };
             let field = Field {
                 name,
@@ -245,7 +246,7 @@ fn names(pairs: Args<'_>) -> impl Iterator<Item = &[u8]> {
 fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let order = Order::read(cx, args)?;
-    let passed = order.wish.has_passed(cx);
+    let passed = order.expiry_request.has_passed(cx);
     let mut removed = Vec::new();
     let deadlines = edit_or_create(cx, key, |hash, now_ms, limits| {
         if !order.permits(hash, now_ms) {
@@ -277,15 +278,15 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 
 /// Emits the deadlines of fields that were just set: one for all, or each its own.
 fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines: &[Option<i64>]) {
-    match order.wish {
-        Wish::At(at) => {
+    match order.expiry_request {
+        ExpiryRequest::At(at) => {
             let mut all: Vec<&[u8]> = names(order.pairs).collect();
             all.sort_unstable();
             all.dedup();
             emit_deadline(cx, key, Some(at.0), all);
             cx.keyspace.note_event(EventClasses::HASH, "hexpire", key);
         }
-        Wish::Keep => {
+        ExpiryRequest::Keep => {
             let mut seen: Vec<&[u8]> = Vec::new();
             for (name, deadline) in names(order.pairs).zip(deadlines) {
                 if deadline.is_some() && !seen.contains(&name) {
@@ -296,7 +297,7 @@ fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines
                 }
             }
         }
-        Wish::Unsaid | Wish::Persist => {}
+        ExpiryRequest::Unsaid | ExpiryRequest::Persist => {}
     }
 }
 

@@ -51,7 +51,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     let (condition, names) = condition_and_fields(args, is_replayed(cx))?;
     // Applied from a log or a primary, a deadline that has passed meanwhile is kept: the field's `HDEL` follows.
     let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
-    let wish = Wish {
+    let expiry_request = ExpiryRequest {
         condition,
         deadline,
         passed,
@@ -59,7 +59,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     let outcomes = edit(cx, key, |hash, now_ms, _| {
         let names = names.iter();
         names
-            .map(|name| wish.apply(hash, name, now_ms))
+            .map(|name| expiry_request.apply(hash, name, now_ms))
             .collect::<Vec<i64>>()
     })?;
     let changed = changed_fields(names, outcomes.as_deref());
@@ -124,7 +124,11 @@ fn condition_and_fields<'a>(
     let names = in_any_order(args.skip(3), fields, |rest| {
         let word = rest.at(0);
         let is_condition = ["nx", "xx", "gt", "lt"].iter().any(|name| is(word, name));
-        if is_condition && !conditions.iter().any(|of| of.eq_ignore_ascii_case(word)) {
+        if is_condition
+            && !conditions
+                .iter()
+                .any(|condition| condition.eq_ignore_ascii_case(word))
+        {
             conditions.push(word);
         }
         Ok(usize::from(is_condition))
@@ -210,14 +214,14 @@ pub(super) fn counted<'a>(
 }
 
 /// What a client wants for each field.
-struct Wish {
+struct ExpiryRequest {
     condition: Condition,
     deadline: UnixMillis,
     /// The deadline has passed, so the field is removed at once.
     passed: bool,
 }
 
-impl Wish {
+impl ExpiryRequest {
     fn apply(&self, hash: &mut Hash, name: &[u8], now_ms: i64) -> i64 {
         let Some(field) = hash.get(name, now_ms) else {
             return NO_FIELD;

@@ -157,7 +157,7 @@ fn xclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
             let known = group
                 .find(claim.consumer)
                 .and_then(|number| group.consumer(number));
-            let earlier = known.and_then(|of| Some((of.seen_ms, of.active_ms?)));
+            let earlier = known.and_then(|consumer| Some((consumer.seen_ms, consumer.active_ms?)));
             let mut change = GroupChange {
                 advanced: last_id > group.last_id,
                 ..GroupChange::default()

@@ -80,7 +80,7 @@ impl<'a> Comparison<'a> {
         operand: Option<&'a [u8]>,
         before: Option<Self>,
     ) -> Result<Self, ErrorReply> {
-        let kind = |of: &Self| (of.wants_equal, of.by_digest);
+        let kind = |condition: &Self| (condition.wants_equal, condition.by_digest);
         operand
             .and_then(|operand| Self::parse(option, operand))
             .filter(|new| before.is_none_or(|before| kind(&before) == kind(new)))

@@ -133,7 +133,7 @@ impl Keyspace {
     /// preferably a snapshot, so the others write its rest now.
     #[cold]
     pub(in crate::keyspace) fn adopt_for_dumps(&mut self, mut entry: Entry) -> Option<Entry> {
-        let is_free = (self.snapshot.as_ref()).is_none_or(|of| !of.needs(entry.key()));
+        let is_free = (self.snapshot.as_ref()).is_none_or(|snapshot| !snapshot.needs(entry.key()));
         let mut records: Vec<_> = self.records_of(entry.key()).collect();
         let keeper = records.pop_if(|_| is_free);
         for large in records {

@@ -141,12 +141,13 @@ impl Block {
         let integer_bytes: usize = head
             .iter()
             .chain([&(elements as i64)])
-            .map(|of| element::integer_bytes(*of))
+            .map(|number| element::integer_bytes(*number))
             .sum();
         let string_bytes: u64 = strings().map(listpack_entry_bytes).sum();
         let out = &mut self.bytes;
         grow(out, integer_bytes + string_bytes as usize);
-        head.iter().for_each(|of| element::push_integer(out, *of));
+        head.iter()
+            .for_each(|number| element::push_integer(out, *number));
         strings().for_each(|string| element::push_bytes(out, string));
         element::push_integer(out, elements as i64);
         self.live += 1;

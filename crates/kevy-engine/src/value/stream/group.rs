@@ -273,7 +273,7 @@ impl Group {
             let mut by_time = Box::<SortedMap<_, _>>::default();
             self.pending
                 .iter()
-                .for_each(|(id, of)| _ = by_time.insert((of.delivered_ms, *id), ()));
+                .for_each(|(id, pending)| _ = by_time.insert((pending.delivered_ms, *id), ()));
             by_time
         });
         for (&(at, id), ()) in by_time.range(..=(latest_ms, StreamId::MAX)) {
@@ -283,7 +283,7 @@ impl Group {
                 None => deleted.push((at, id)),
             }
         }
-        deleted.iter().for_each(|of| _ = by_time.remove(of));
+        deleted.iter().for_each(|entry| _ = by_time.remove(entry));
         found
     }
 
@@ -340,7 +340,7 @@ impl Group {
             + self
                 .by_time
                 .as_ref()
-                .map_or(0, |of| size_of_val(&**of) + of.heap_bytes())
+                .map_or(0, |index| size_of_val(&**index) + index.heap_bytes())
             + self.numbers.heap_bytes()
             + allocated_for::<Option<Consumer>>(self.consumers.len())
             + self.consumer_bytes

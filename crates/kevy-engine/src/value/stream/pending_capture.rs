@@ -129,7 +129,9 @@ impl PendingCapture {
     }
 
     fn live(&mut self, name: &[u8]) -> Option<&mut GroupCapture> {
-        let at = self.groups.binary_search_by(|of| (*of.name).cmp(name));
+        let at = self
+            .groups
+            .binary_search_by(|group| (*group.name).cmp(name));
         Some(&mut self.groups[at.ok()?]).filter(|capture| !capture.is_destroyed)
     }
 }
@@ -152,7 +154,7 @@ impl GroupCapture {
         let from = after.unwrap_or(StreamId::MIN);
         let live = group
             .into_iter()
-            .flat_map(|of| of.pending_range(from, self.last));
+            .flat_map(|group| group.pending_range(from, self.last));
         let live = live.filter(|(id, _)| Some(*id) != after).take(count);
         let mut next: BTreeMap<_, _> = live.map(|(id, pending)| (id, Some(*pending))).collect();
         let ahead = (after.map_or(Unbounded, Excluded), Included(self.last));

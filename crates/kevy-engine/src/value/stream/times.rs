@@ -67,9 +67,11 @@ impl Keyspace {
 /// Encodes each consumer's active time in eight bytes, unless a reader would infer the right times anyway.
 #[inline]
 pub(crate) fn active_times(entry: &Entry) -> Option<Vec<u8>> {
-    let is_assumed = |of: &Consumer| of.active_ms == (of.pending_len() > 0).then_some(of.seen_ms);
+    let is_assumed = |consumer: &Consumer| {
+        consumer.active_ms == (consumer.pending_len() > 0).then_some(consumer.seen_ms)
+    };
     let all = || consumers(entry).map(|(_, consumer)| consumer);
-    let times = || all().flat_map(|of| of.active_ms.unwrap_or(NEVER).to_le_bytes());
+    let times = || all().flat_map(|consumer| consumer.active_ms.unwrap_or(NEVER).to_le_bytes());
     (!all().all(is_assumed)).then(|| times().collect())
 }
 
@@ -79,7 +81,8 @@ pub(crate) fn restore_active_times(value: &mut Value, times: &[u8]) {
         return;
     };
     let groups = stream.groups().flat_map(|(name, group)| {
-        let named = move |of: &Consumer| (name.to_vec(), of.name().to_vec(), of.seen_ms);
+        let named =
+            move |consumer: &Consumer| (name.to_vec(), consumer.name().to_vec(), consumer.seen_ms);
         group.consumers().map(named)
     });
     let (all, (times, _)) = (groups.collect::<Vec<_>>(), times.as_chunks());

@@ -135,7 +135,7 @@ mod tests {
     /// Whether the library keeps no state, and the first argument of each call is a declared key.
     fn is_confined(code: &str) -> bool {
         parse_library(code.as_bytes())
-            .is_some_and(|of| of.calls().iter().all(|call| call.is_declared_key(1)))
+            .is_some_and(|outline| outline.calls().iter().all(|call| call.is_declared_key(1)))
     }
 
     #[test]

@@ -433,7 +433,7 @@ impl Member {
             let writer = cx
                 .ownership
                 .handback_target(scope)
-                .filter(|writer| cx.ownership.is_serving(scope) && !self.is_sick(writer))?;
+                .filter(|writer| cx.ownership.is_serving(scope) && !self.is_unhealthy(writer))?;
             Some((row.prefix.clone(), writer))
         });
         if let Some((prefix, writer)) = due {

@@ -29,7 +29,7 @@ impl Member {
         to: &NodeId,
         is_requested: bool,
     ) -> Result<(), String> {
-        if self.is_sick(to) {
+        if self.is_unhealthy(to) {
             return Err(format!(
                 "ERR the disk of '{to}' is full, failing or hung, or a command there is stuck"
             ));

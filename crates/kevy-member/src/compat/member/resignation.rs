@@ -38,21 +38,21 @@ impl Member {
     /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
     pub fn set_sick(&mut self, is_sick: bool) {
         let identity = self.cx.identity.as_ref();
-        let has_failed_test = identity.is_some_and(|of| of.is_sick(self.cx.now));
+        let has_failed_test = identity.is_some_and(|of| of.is_unhealthy(self.cx.now));
         self.cx.ownership.set_sick(is_sick || has_failed_test);
     }
 
     /// Whether another member has said that.
-    pub(super) fn is_sick(&self, id: &NodeId) -> bool {
+    pub(super) fn is_unhealthy(&self, id: &NodeId) -> bool {
         let index = self.cx.router.membership().index_of(id);
-        index.is_some_and(|at| self.discovery.is_sick(at))
+        index.is_some_and(|at| self.discovery.is_unhealthy(at))
     }
 
     pub(super) fn send_heartbeats(&mut self, now: Instant) {
         // One round tells the others, who then test their disks.
         let ownership = &self.cx.ownership;
         let is_yielding = std::mem::replace(&mut self.was_sick, ownership.is_sick())
-            && ownership.should_yield(|at| !self.discovery.is_sick(at));
+            && ownership.should_yield(|at| !self.discovery.is_unhealthy(at));
         if let Some(shared) = self.heartbeats.keep_alives()
             && is_yielding != self.is_yielding
         {

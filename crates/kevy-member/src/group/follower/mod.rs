@@ -20,7 +20,7 @@ use kevy_scope::ScopeIndex;
 use session::{End, Session};
 
 /// The longest wait between two connections to one member, in heartbeats.
-const BACKOFF_BEATS: u32 = 4;
+const BACKOFF_HEARTBEATS: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -53,7 +53,9 @@ impl Upstream {
         let (domain, term) = (cx.domain(scope), cx.domain(scope).term());
         match domain.duty() {
             // An unwanted copy is deleted only once the writer is known to have all of its writes.
-            Duty::Follow(member) if domain.local().wishes.follows || !cx.copy(scope).is_empty() => {
+            Duty::Follow(member)
+                if domain.local().preferences.follows || !cx.copy(scope).is_empty() =>
+            {
                 Some(Self {
                     member,
                     term,
@@ -190,7 +192,7 @@ impl Follower {
             let (beat, rng) = (cx.timing().beat, Rng::from_seed(cx.rng.next_u64()));
             (
                 upstream.clone(),
-                Backoff::new(beat, beat * BACKOFF_BEATS, rng),
+                Backoff::new(beat, beat * BACKOFF_HEARTBEATS, rng),
                 cx.now,
             )
         });

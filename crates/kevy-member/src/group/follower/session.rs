@@ -115,7 +115,8 @@ impl Session {
     }
 
     fn is_unwanted(&self, cx: &Context) -> bool {
-        self.upstream.purpose == Purpose::Follow && !cx.domain(self.scope).local().wishes.follows
+        self.upstream.purpose == Purpose::Follow
+            && !cx.domain(self.scope).local().preferences.follows
     }
 
     fn enter(&mut self, cx: &mut Context, phase: Phase) {

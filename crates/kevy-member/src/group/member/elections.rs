@@ -7,7 +7,7 @@ use crate::group::scope::Scope;
 use kevy_elect::group::{Domain, Duty, Event};
 use kevy_proto::domain::{Contents, RoleName};
 use kevy_proto::scope::Term;
-use kevy_scope::{Effect, Posture, Report, ScopeIndex, View};
+use kevy_scope::{Effect, Report, ScopeIndex, ScopeRole, View};
 
 /// The term number that users see, which counts from 0.
 pub(super) fn shown(term: u64) -> Term {
@@ -16,10 +16,10 @@ pub(super) fn shown(term: u64) -> Term {
 
 impl Member {
     /// Says whether the host's disk is full, failing or hung. A sick member leaves its scopes to their standbys, and takes none.
-    pub fn set_sick(&mut self, is_sick: bool) {
+    pub fn set_unhealthy(&mut self, is_unhealthy: bool) {
         self.cx
             .group
-            .set_sick(is_sick || self.cx.identity.is_sick(self.cx.now));
+            .set_unhealthy(is_unhealthy || self.cx.identity.is_unhealthy(self.cx.now));
     }
 
     pub(super) fn report_copies(&mut self) {
@@ -54,7 +54,7 @@ impl Member {
             let domain = cx.domain(scope);
             if domain.leads()
                 && domain.duty() != Duty::Write
-                && (cx.is_leaving || cx.peers().is_sick(cx.peers().own()))
+                && (cx.is_leaving || cx.peers().is_unhealthy(cx.peers().own()))
             {
                 cx.domain_mut(scope).resign();
             }
@@ -97,21 +97,21 @@ impl Member {
 
     pub(super) fn publish_view(&mut self) {
         let (cx, old) = (&mut self.cx, self.view.as_ref());
-        let before = |scope: &Scope| old.map(|view| view.posture(scope.index));
+        let before = |scope: &Scope| old.map(|view| view.scope_role(scope.index));
         let view = View::new(
             cx.own(),
             self.scopes
                 .iter()
-                .map(|scope| scope.stance(cx, before(scope)))
+                .map(|scope| scope.scope_view(cx, before(scope)))
                 .collect(),
         );
         if Some(&view) == old {
             return;
         }
-        let is_open = |posture| matches!(posture, Posture::Open | Posture::FirstWrite);
+        let is_open = |scope_role| matches!(scope_role, ScopeRole::Open | ScopeRole::FirstWrite);
         for (before, scope) in self.scopes.iter().map(|scope| (before(scope), scope.index)) {
             let term = shown(cx.domain(scope).term());
-            match (before.is_some_and(is_open), is_open(view.posture(scope))) {
+            match (before.is_some_and(is_open), is_open(view.scope_role(scope))) {
                 (false, true) => {
                     tracing::info!(
                         "Now the writer of scope '{}', in term {term}",
@@ -141,7 +141,7 @@ impl Member {
             );
         }
         for scope in &mut self.scopes {
-            let is_opening = view.posture(scope.index) == Posture::Moving(cx.own());
+            let is_opening = view.scope_role(scope.index) == ScopeRole::Moving(cx.own());
             cx.has_news |=
                 std::mem::replace(&mut scope.intent.is_opening, is_opening) != is_opening;
         }
@@ -159,10 +159,10 @@ impl Member {
         };
         // One more round of heartbeats goes out first, so that the others learn of the fault and
         // test their own disks.
-        let is_sick = peers.is_sick(peers.own());
-        let was_sick = std::mem::replace(&mut self.was_sick, is_sick);
-        let is_yielding = was_sick
-            && is_sick
+        let is_unhealthy = peers.is_unhealthy(peers.own());
+        let was_unhealthy = std::mem::replace(&mut self.was_unhealthy, is_unhealthy);
+        let is_yielding = was_unhealthy
+            && is_unhealthy
             && peers.quorum().is_met_by(healthy())
             && self.scopes.iter().any(has_successor);
         if is_yielding != self.is_yielding {

@@ -52,7 +52,7 @@ pub struct Member {
     suggested: Vec<u64>,
     /// The other member whose directory this one was started on, until it has caught up.
     directory_of: Option<NodeId>,
-    was_sick: bool,
+    was_unhealthy: bool,
     /// This member sends no heartbeats, so that members with healthy disks take over.
     is_yielding: bool,
 }

@@ -79,7 +79,7 @@ impl Member {
         let (scope, target) = self
             .check_move(prefix, from, to)
             .map_err(|refusal| refusal.to_string())?;
-        if self.cx.peers().is_sick(target) {
+        if self.cx.peers().is_unhealthy(target) {
             return Err(format!(
                 "ERR the disk of '{to}' is full, failing or hung, or a command there is stuck"
             ));

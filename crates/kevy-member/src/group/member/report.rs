@@ -11,7 +11,7 @@ use kevy_proto::group::GroupId;
 use kevy_proto::scope::{Term, decode_ingest};
 use kevy_proto::time::Instant;
 use kevy_scope::moving::{MovePhase, Outcome, TargetRefusal};
-use kevy_scope::{MoveRefusal, Posture, ScopeIndex};
+use kevy_scope::{MoveRefusal, ScopeIndex, ScopeRole};
 use std::collections::BTreeSet;
 
 /// Names and values.
@@ -28,10 +28,10 @@ impl Member {
         self.scopes[..self.scopes.len() - 1].iter()
     }
 
-    fn posture(&self, scope: &Scope) -> Posture {
+    fn scope_role(&self, scope: &Scope) -> ScopeRole {
         self.view
             .as_ref()
-            .map_or(Posture::Fenced, |view| view.posture(scope.index))
+            .map_or(ScopeRole::Fenced, |view| view.scope_role(scope.index))
     }
 
     /// See [`Identity::needs_restart`](crate::Identity::needs_restart).
@@ -120,7 +120,8 @@ impl Member {
                 let has_caught_up = match self.copy_state(scope) {
                     None | Some("standby") => true,
                     Some("complete") => {
-                        domain.local().wishes.priority.is_none() && scope.follower.is_streaming()
+                        domain.local().preferences.priority.is_none()
+                            && scope.follower.is_streaming()
                     }
                     Some(_) => false,
                 };
@@ -137,7 +138,7 @@ impl Member {
     /// Whether a scope is about to get its first writer since this member's start.
     fn awaits_first_election(&self, scope: &Scope) -> bool {
         let (cx, domain, peers) = (&self.cx, self.cx.domain(scope.index), self.cx.peers());
-        let has_candidate = domain.local().wishes.priority.is_some()
+        let has_candidate = domain.local().preferences.priority.is_some()
             || peers
                 .others()
                 .any(|index| cx.is_candidate(scope.index, index));
@@ -156,14 +157,14 @@ impl Member {
 
     fn describe(&self, scope: &Scope) -> String {
         let (cx, row) = (&self.cx, self.cx.row(scope.index));
-        let (owner, state) = match self.posture(scope) {
-            Posture::Open => (cx.own(), "open".into()),
-            Posture::FirstWrite => (cx.own(), "taken over".into()),
-            Posture::Elsewhere(node) => {
+        let (owner, state) = match self.scope_role(scope) {
+            ScopeRole::Open => (cx.own(), "open".into()),
+            ScopeRole::FirstWrite => (cx.own(), "taken over".into()),
+            ScopeRole::Elsewhere(node) => {
                 (node, format!("elsewhere at={}", cx.router.address(&node)))
             }
-            Posture::Moving(node) => (node, "moving".into()),
-            Posture::Fenced
+            ScopeRole::Moving(node) => (node, "moving".into()),
+            ScopeRole::Fenced
                 if self
                     .view
                     .as_ref()
@@ -171,7 +172,7 @@ impl Member {
             {
                 (cx.own(), "vacant".into())
             }
-            Posture::Fenced => (cx.own(), "fenced".into()),
+            ScopeRole::Fenced => (cx.own(), "fenced".into()),
         };
         let mut words = vec![format!(
             "owner={owner} state={state} term={} writer={}",
@@ -196,7 +197,7 @@ impl Member {
             self.cx.copy(scope.index),
             self.cx.domain(scope.index),
         );
-        if scope.holder(cx) == cx.own() || !domain.local().wishes.follows {
+        if scope.holder(cx) == cx.own() || !domain.local().preferences.follows {
             return None;
         }
         // A rolling restart waits for this state, so it must not rely on what the member stored before its restart.
@@ -209,7 +210,7 @@ impl Member {
             Some(_)
                 if has_caught_up
                     && is_standby(cx, scope.index)
-                    && domain.local().wishes.priority.is_some() =>
+                    && domain.local().preferences.priority.is_some() =>
             {
                 "standby"
             }
@@ -300,7 +301,7 @@ impl Member {
             (
                 "scopes_open",
                 self.named()
-                    .filter(|scope| self.posture(scope) == Posture::Open)
+                    .filter(|scope| self.scope_role(scope) == ScopeRole::Open)
                     .count()
                     .to_string(),
             ),
@@ -374,7 +375,9 @@ impl Member {
             .filter(|scope| writer(cx, *scope).is_none())
         {
             let domain = cx.domain(scope);
-            if domain.local().wishes.priority.is_some() && domain.role() != RoleName::Recovering {
+            if domain.local().preferences.priority.is_some()
+                && domain.role() != RoleName::Recovering
+            {
                 missing.extend(domain.ballot().in_sync.stems().skip(1).filter(|stem| {
                     domain.leads() || domain.obstacle_of(cx.peers(), stem).is_some()
                 }));

@@ -108,7 +108,7 @@ impl Member {
             handback_from: now,
             suggested: vec![0; table.len()],
             directory_of: None,
-            was_sick: false,
+            was_unhealthy: false,
             is_yielding: false,
             cx: Context {
                 group: Group::new(election_config(&router, &config), &[], entropy, now),

@@ -133,7 +133,7 @@ impl FullSync {
             match key_of_staged_rename(effect) {
                 // The walk will find the value under its new name.
                 Some(to) if !was_sent(&Name::new(name.database, to)) => {
-                    unused.in_database(name.database, |of| of.emit(&[b"DEL", &name.key]));
+                    unused.in_database(name.database, |effects| effects.emit(&[b"DEL", &name.key]));
                     false
                 }
                 Some(_) | None => is_staging_key(&name.key) || was_sent(&name),

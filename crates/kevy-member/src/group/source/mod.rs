@@ -18,7 +18,7 @@ use std::time::Duration;
 use subscriber::End;
 
 /// How many heartbeats a new writer gives its followers to connect.
-const CONNECT_BEATS: u32 = 3;
+const CONNECT_HEARTBEATS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Source {
@@ -157,7 +157,7 @@ impl Source {
     pub(super) fn drive(&mut self, cx: &mut Context) {
         let scope = self.scope;
         self.connects_until
-            .get_or_insert(cx.now + cx.timing().beat * CONNECT_BEATS);
+            .get_or_insert(cx.now + cx.timing().beat * CONNECT_HEARTBEATS);
         let is_urgent = cx.feeds.take_waited(scope)
             || cx.policy.min_replicas > 0
             || cx.domain(scope).handover().is_some();
@@ -345,7 +345,7 @@ impl Source {
         let (row, id) = (cx.row(self.scope), cx.peers().id(index));
         let is_reader = !cx.is_unscoped(self.scope) && row.writer != id && row.fallback != Some(id);
         cx.status(self.scope, index)
-            .is_none_or(|status| status.wishes.follows)
+            .is_none_or(|status| status.preferences.follows)
             && !(cx.policy.min_replicas > 0
                 && is_reader
                 && cx

@@ -84,7 +84,7 @@ impl Clients {
             let mut listeners: Vec<_> = changes
                 .listeners
                 .iter()
-                .flat_map(|of| of.iter().copied())
+                .flat_map(|listeners| listeners.iter().copied())
                 .collect();
             listeners.sort_unstable();
             listeners.dedup();

@@ -94,7 +94,7 @@ impl Shard {
             self.env.has_scopes() && view.is_some_and(|view| view.members().len() > 1)
         };
         let is_follower = self.is_replica() || self.may_follow_redis() || follows_scopes();
-        if is_follower && (self.env.is_sick() || self.durability.has_log_fault()) {
+        if is_follower && (self.env.is_unhealthy() || self.durability.has_log_fault()) {
             return Some("its disk is full, failing or hung, or a command is stuck");
         }
         let is_halted = self.role().is_halted();

@@ -112,7 +112,11 @@ impl Shard {
         args: Args<'_>,
     ) -> bool {
         let now = self.env.now().monotonic;
-        let Some(scoping) = self.scopes.as_ref().filter(|of| of.has_waits(now)) else {
+        let Some(scoping) = self
+            .scopes
+            .as_ref()
+            .filter(|scoping| scoping.has_waits(now))
+        else {
             return false;
         };
         let (keys, writes) = self.keys_of_request(session, found, args);

@@ -114,12 +114,12 @@ fn writes(shard: &Shard, session: &Session, found: Found, args: Args<'_>) -> boo
     let flags = found.handler.flags();
     if flags.kind() == Kind::Exec {
         let mut queued = session.queue.iter().flat_map(|queue| queue.iter());
-        queued.any(|of| {
+        queued.any(|queued| {
             writes(
                 shard,
                 session,
-                shard.commands.found(of.index),
-                of.request.args(),
+                shard.commands.found(queued.index),
+                queued.request.args(),
             )
         })
     } else if flags.kind().is_script() {

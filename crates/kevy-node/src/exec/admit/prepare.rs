@@ -55,7 +55,7 @@ impl Shard {
         if self.clients.has_pause() && self.wait_for_pause(session, found, args) {
             return Next::Wait;
         }
-        if self.exec.is_attending || self.env.config().process.scripts.is_busy() {
+        if self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy() {
             return Next::Busy;
         }
         if self.may_forward(session)

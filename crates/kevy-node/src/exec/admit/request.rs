@@ -1,7 +1,7 @@
 //! The checks of a request, in order. What the stores allow is in `refusal`.
 
 use super::prepare::Next;
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::Intent;
 use crate::exec::control::message::Message;
@@ -101,7 +101,8 @@ impl Shard {
         }
         let (peer, permission) = (&session.peer, self.env.settings().server.debug_command);
         let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
-        let is_local = peer.door == Door::Unix || peer.address.parse().is_ok_and(is_loopback);
+        let is_local =
+            peer.door == ConnectionKind::Unix || peer.address.parse().is_ok_and(is_loopback);
         if permission == Permission::Yes || permission == Permission::Local && is_local {
             return Ok(());
         }

@@ -64,16 +64,16 @@ impl Shard {
         let slot = self
             .clients
             .session_of(pipeline.connection)
-            .map(|of| of.slot);
+            .map(|session| session.slot);
         let Some(mut session) = slot.and_then(|slot| self.clients.take_session(slot)) else {
             return;
         };
-        if batch.replies(pipeline).any(|of| of.is_abandoned) {
+        if batch.replies(pipeline).any(|replies| replies.is_abandoned) {
             self.discard_output(&mut session);
             session.drain();
         } else if batch
             .replies(pipeline)
-            .any(|of| of.overflowed.contains(&number))
+            .any(|replies| replies.overflowed.contains(&number))
         {
             session.overflow();
         } else {
@@ -94,7 +94,10 @@ impl Shard {
         session.client.last_command = self.commands.all()[usize::from(last.index)].full_name;
         session.client.last_request = self.env.now().monotonic;
         session.client.requests += pipeline.requests.len() as u64;
-        if batch.replies(pipeline).any(|of| !of.slow.is_empty()) {
+        if batch
+            .replies(pipeline)
+            .any(|replies| !replies.slow.is_empty())
+        {
             self.log_slow_requests(&session, batch, pipeline);
         }
         if session.waits_for_shards() {
@@ -109,14 +112,16 @@ impl Shard {
     }
 
     fn count_calls(&mut self, batch: &Batch, pipeline: &Pipeline) {
-        let has_refused = batch.replies(pipeline).any(|of| !of.refused.is_empty());
+        let has_refused = batch
+            .replies(pipeline)
+            .any(|replies| !replies.refused.is_empty());
         for alike in batch.requests[pipeline.requests.clone()]
             .chunk_by(|one, other| one.index == other.index)
         {
             let is_refused = |request: &&Request| {
                 batch
                     .replies(pipeline)
-                    .any(|of| of.refused.binary_search(&request.start).is_ok())
+                    .any(|replies| replies.refused.binary_search(&request.start).is_ok())
             };
             let refused = if has_refused {
                 alike.iter().filter(is_refused).count()
@@ -152,7 +157,7 @@ impl Shard {
                 slow.insert(request.start as usize, Duration::ZERO);
             }
         }
-        for (start, took) in batch.replies(pipeline).flat_map(|of| &of.slow) {
+        for (start, took) in batch.replies(pipeline).flat_map(|replies| &replies.slow) {
             *slow.entry(*start as usize).or_default() += *took;
         }
         for (&start, took) in slow.range(pipeline.input.clone()) {
@@ -189,7 +194,12 @@ impl Batch {
             cursors[store.index()] = Cursor::new(&self.part(*store).replies, *first);
         }
         if self.pipelines.len() == 1 {
-            reserve_rounded(out, self.replies(pipeline).map(|of| of.bytes.len()).sum());
+            reserve_rounded(
+                out,
+                self.replies(pipeline)
+                    .map(|replies| replies.bytes.len())
+                    .sum(),
+            );
         }
         let (cursors, mut sources) = (&mut cursors[..], &self.sources[pipeline.first_source..]);
         for request in &self.requests[pipeline.requests.clone()] {
@@ -238,7 +248,9 @@ struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     fn new(replies: &'a Replies, first: usize) -> Self {
         let start = first.checked_sub(1).map_or(0, |last| replies.ends[last]);
-        let earlier = replies.attachments.partition_point(|of| of.offset < start);
+        let earlier = replies
+            .attachments
+            .partition_point(|attachment| attachment.offset < start);
         Self {
             bytes: &replies.bytes,
             start,

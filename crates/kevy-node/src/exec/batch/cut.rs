@@ -1,6 +1,6 @@
 //! Takes a cut for the replicas of Redis: a batch without requests, which marks the same place of the order in every store (decision 0027).
 
-use super::part::{Chore, Part};
+use super::part::{InternalWork, Part};
 use super::submit::QUEUED_PARTS;
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
@@ -26,7 +26,7 @@ impl Shard {
             && self.acquire_permit().is_ok()
             && self.stores.begin_redis_cut(&self.env);
         if is_queued {
-            let cut = |store: &ShardId| Part::for_chore(*store, Chore::Cut);
+            let cut = |store: &ShardId| Part::for_internal_work(*store, InternalWork::Cut);
             self.shared
                 .queues
                 .push_all(&stores, || stores.iter().map(cut));

@@ -8,7 +8,7 @@ use super::collect::Kind;
 use super::part::{Part, Replies};
 use super::select::{FEWEST_REQUESTS, LONGEST_REQUEST_BYTES};
 use super::{Batch, Pipelines};
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::Message;
 use crate::exec::admit::admission::Allowed;
@@ -46,7 +46,7 @@ impl Shard {
         input: &[u8],
     ) -> Option<usize> {
         let is_redirectable =
-            session.client.readonly || matches!(session.peer.door, Door::Shard(_));
+            session.client.readonly || matches!(session.peer.door, ConnectionKind::Shard(_));
         if self.env.id() == RUNNER
             || is_redirectable
             || self.stores.has_permit()
@@ -92,7 +92,7 @@ impl Shard {
 
     /// Runs the first scripts of another shard's pipeline: as many as are admitted within a time slice.
     pub(crate) fn run_delegated(&mut self, Pipelines(mut part): Pipelines) {
-        if let (false, Some(recall)) = (self.exec.is_attending, part.stamp.recall.take()) {
+        if let (false, Some(recall)) = (self.exec.is_serving_while_busy, part.stamp.recall.take()) {
             let mut replies = take(&mut part.replies);
             self.metrics.start_stopwatch(&self.env);
             self.run_scripts(&part, &recall, &mut replies);

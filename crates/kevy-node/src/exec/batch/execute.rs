@@ -1,7 +1,7 @@
 //! Runs the parts that are queued for a latched store, and returns them to their senders.
 
 use super::Pipelines;
-use super::part::{Caller, Chore, Part, Replies, Share, Step, fetch};
+use super::part::{Caller, InternalWork, Part, Replies, Share, Step, fetch};
 use crate::base::Mutation;
 use crate::clients::{Asker, notifies};
 use crate::exec::parse::command_table::Class;
@@ -80,10 +80,10 @@ impl Shard {
                 .ticket
                 .as_ref()
                 .map(|ticket| (Arc::clone(ticket), self.clients.put_mail_aside()));
-            let chore = part.chore.take();
-            match &chore {
-                Some(Chore::Cut) => self.stores.cut_for_redis(&mut self.env, id),
-                Some(Chore::Replay(replay)) => {
+            let internal_work = part.internal_work.take();
+            match &internal_work {
+                Some(InternalWork::Cut) => self.stores.cut_for_redis(&mut self.env, id),
+                Some(InternalWork::Replay(replay)) => {
                     part.replies.dependencies = self.run_replay(id, replay);
                 }
                 None => {
@@ -101,7 +101,7 @@ impl Shard {
                 ),
                 None => self.post_mail(dependencies),
             }
-            if chore.is_none() {
+            if internal_work.is_none() {
                 self.return_queued_part(part);
             }
         }
@@ -369,7 +369,7 @@ impl Shard {
             while let Some(mut part) = self
                 .shared
                 .queues
-                .take(id, |parts| parts.iter().position(|of| !of.has_shares))
+                .take(id, |parts| parts.iter().position(|part| !part.has_shares))
             {
                 for step in &part.steps {
                     self.refuse_step(*step, error, &mut part.replies);

@@ -333,7 +333,7 @@ impl Shard {
         let is_due = batches
             .open
             .as_ref()
-            .is_some_and(|open| is_due(open) || self.exec.is_attending);
+            .is_some_and(|open| is_due(open) || self.exec.is_serving_while_busy);
         if let Some(part) = batches.returned.pop_front() {
             self.take_replies(part);
         } else if let Some(slot) = batches.released.pop_front() {

@@ -106,7 +106,7 @@ impl Shard {
         {
             let begun = part
                 .transactions
-                .partition_point(|of| of.start < last.start);
+                .partition_point(|transaction| transaction.start < last.start);
             if let Some(transaction) = part.transactions[..begun].last() {
                 self.clients.advance_position(transaction.end);
             }

@@ -25,7 +25,7 @@ pub(crate) struct Part {
     pub(super) store: ShardId,
     pub(super) stamp: Stamp,
     /// Set if the part does internal work. It then has no steps and no sender.
-    pub(super) chore: Option<Chore>,
+    pub(super) internal_work: Option<InternalWork>,
     /// The arguments of all steps, in order.
     pub(super) arguments: Vec<Argument>,
     pub(super) steps: Vec<Step>,
@@ -51,7 +51,7 @@ pub(crate) struct Part {
 
 /// Internal work that a part does in place of client requests.
 #[derive(Debug)]
-pub(super) enum Chore {
+pub(super) enum InternalWork {
     /// The part marks a cut for the replicas of Redis.
     Cut,
     Replay(Box<Replay>),
@@ -181,10 +181,10 @@ pub(super) struct Replies {
 }
 
 impl Part {
-    pub(super) fn for_chore(store: ShardId, chore: Chore) -> Box<Self> {
+    pub(super) fn for_internal_work(store: ShardId, internal_work: InternalWork) -> Box<Self> {
         Box::new(Self {
             store,
-            chore: Some(chore),
+            internal_work: Some(internal_work),
             has_shares: true,
             ..Self::default()
         })

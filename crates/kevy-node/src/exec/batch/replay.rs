@@ -3,7 +3,7 @@
 //! Shard 0 sorts the effects by their keys, and queues each store's share as a part. A queued part counts as done, so readers see a
 //! batch of entries whole. An effect that needs keys of several stores is applied with all of them latched.
 
-use super::part::{Chore, Part};
+use super::part::{InternalWork, Part};
 use super::submit::OWNER_COST;
 use crate::base::Mutation;
 use crate::clients::Asker;
@@ -147,7 +147,7 @@ impl Shard {
         for (id, _) in shares {
             if self.shared.queues.len(id) > QUEUED_REPLAYS {
                 // Only the excess is applied here, or the owner's core would have nothing to do.
-                self.latch_attending(id);
+                self.latch_while_serving(id);
                 self.run_first_parts(
                     id,
                     self.shared.queues.len(id).saturating_sub(QUEUED_REPLAYS),
@@ -163,7 +163,7 @@ impl Shard {
     fn push_sorted(&mut self, sorter: &mut Sorter) -> SmallVec<[(ShardId, u64); 8]> {
         let all = (0..).map(ShardId).zip(&sorter.by_store);
         let shares: SmallVec<_> = all
-            .map(|(id, of)| (id, of.requests().len()))
+            .map(|(id, records)| (id, records.requests().len()))
             .filter(|(_, count)| *count > 0)
             .collect();
         let stores: SmallVec<[_; 8]> = shares.iter().map(|(id, _)| *id).collect();
@@ -173,8 +173,10 @@ impl Shard {
                 sorter.target,
                 std::mem::take(&mut sorter.by_store[id.index()]),
             );
-            let mut part =
-                Part::for_chore(*id, Chore::Replay(Box::new(Replay { target, effects })));
+            let mut part = Part::for_internal_work(
+                *id,
+                InternalWork::Replay(Box::new(Replay { target, effects })),
+            );
             part.stamp.ticket = ticket;
             part
         };
@@ -252,7 +254,7 @@ impl Shard {
             let keeps_up = self
                 .replication
                 .as_ref()
-                .is_some_and(|of| !of.is_behind_budget());
+                .is_some_and(|replication| !replication.is_behind_budget());
             return self.start_replays(&shares, keeps_up);
         }
         self.begin_unit();

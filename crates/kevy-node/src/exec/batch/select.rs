@@ -1,7 +1,7 @@
 //! Which requests go into a batch.
 
 use super::collect::Kind;
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::ReplyMode;
 use crate::clients::Session;
 use crate::exec::BATCH_KEYS;
@@ -52,7 +52,7 @@ impl Shard {
             Some(Route::Session)
         } else if !session.may_batch
             || self.clients.has_pause()
-            || self.exec.is_attending
+            || self.exec.is_serving_while_busy
             || self.env.config().process.scripts.is_busy()
         {
             Some(session.handed_back.unwrap_or(Route::Refused))
@@ -109,7 +109,7 @@ impl Shard {
             _ => FEWEST_REQUESTS,
         };
         let own = self.env.id();
-        let is_own_port = session.peer.door == Door::Shard(own) && !is_forced;
+        let is_own_port = session.peer.door == ConnectionKind::Shard(own) && !is_forced;
         if window.len() < fewest || is_own_port {
             return 0;
         }
@@ -138,7 +138,8 @@ impl Shard {
         input: &[u8],
     ) -> usize {
         self.exec.batches.script_version = self.scripts.version();
-        let checks_keys = matches!(session.peer.door, Door::Shard(_)) || self.env.has_scopes();
+        let checks_keys =
+            matches!(session.peer.door, ConnectionKind::Shard(_)) || self.env.has_scopes();
         // The invalidations of a session's own writes lie between its replies.
         let (allowed, tracks) = (self.allowed(), session.tracking.is_some());
         let takes_any_read = allowed.includes(false) && !checks_keys;
@@ -242,7 +243,7 @@ impl Shard {
         let forwarding = self.scopes.as_ref().filter(|_| self.may_forward(session));
         self.exec.batches.positions.iter().all(|at| {
             let key = args.at(*at);
-!matches!(session.peer.door, Door::Shard(door) if door != self.env.map().owner_of_key(key))
+!matches!(session.peer.door, ConnectionKind::Shard(door) if door != self.env.map().owner_of_key(key))
                 && self.scope_admits(key, writes)
                 && forwarding.is_none_or(|scoping| scoping.foreign_writer(&[key]).is_none())
                 && !(writes && self.stores.ordered_keys().has_key(key))

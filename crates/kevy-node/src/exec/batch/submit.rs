@@ -34,7 +34,7 @@ impl Shard {
 
     fn submit_open_batch(&mut self) {
         let mut batch = self.exec.batches.close().expect("there is one");
-        if self.exec.is_attending {
+        if self.exec.is_serving_while_busy {
             return self.hand_back(batch);
         }
         self.stores.release();
@@ -116,9 +116,13 @@ impl Shard {
             let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
             is_admitted = pins == 0
                 || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));
-            let fences = pipelines
-                .iter()
-                .filter_map(|of| Some((of.input.start as u32, of.connection, of.fence?)));
+            let fences = pipelines.iter().filter_map(|pipeline| {
+                Some((
+                    pipeline.input.start as u32,
+                    pipeline.connection,
+                    pipeline.fence?,
+                ))
+            });
             let pin = || Pin {
                 epoch: shard.stores.pin(),
                 missing: AtomicUsize::new(pins),

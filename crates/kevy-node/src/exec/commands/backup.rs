@@ -4,7 +4,7 @@ mod psync;
 mod stream;
 
 use super::{Answered, NodeSpec, Outcome, ROW, integer, is, ok, text};
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::durability::{Dump, DumpOptions};
 use crate::exec::Intent;
@@ -81,25 +81,28 @@ fn configure(
     if args.len().is_multiple_of(2) {
         return Err(ErrorReply::Syntax);
     }
-    let wish = &mut session.sync;
+    let role_request = &mut session.sync;
     for at in (1..args.len()).step_by(2) {
         let (option, value) = (args.at(at), args.at(at + 1));
         match &option.to_ascii_lowercase()[..] {
             // A replica does not send its version, but this capability implies Redis 8 or later.
-            b"capa" if is(value, "rdb-channel-repl") => wish.knows_field_deadlines = Some(true),
-            b"capa" => wish.knows_mark |= is(value, "eof"),
+            b"capa" if is(value, "rdb-channel-repl") => {
+                role_request.knows_field_deadlines = Some(true)
+            }
+            b"capa" => role_request.knows_mark |= is(value, "eof"),
             b"version" => {
                 let major = text(value)
                     .split('.')
                     .next()
                     .and_then(|major| major.parse::<u32>().ok());
-                wish.knows_field_deadlines = Some(major.ok_or(ErrorReply::Syntax)? >= 9);
-                wish.is_for_valkey = true;
+                role_request.knows_field_deadlines = Some(major.ok_or(ErrorReply::Syntax)? >= 9);
+                role_request.is_for_valkey = true;
             }
             b"listening-port" => {
-                wish.port = u16::try_from(integer(value)?).map_err(|_| ErrorReply::Syntax)?;
+                role_request.port =
+                    u16::try_from(integer(value)?).map_err(|_| ErrorReply::Syntax)?;
             }
-            b"ip-address" => wish.host = Some(announced_host(value)?),
+            b"ip-address" => role_request.host = Some(announced_host(value)?),
             b"rdb-only" => {
                 let number = integer(value)?;
                 if !(0..=1).contains(&number) {
@@ -107,18 +110,18 @@ fn configure(
                         "ERR value is out of range, value must between 0 and 1",
                     ));
                 }
-                wish.is_for_backup = number == 1;
+                role_request.is_for_backup = number == 1;
             }
-            b"rdb-filter-only" if is(value, "functions") => wish.omits_keys = true,
+            b"rdb-filter-only" if is(value, "functions") => role_request.omits_keys = true,
             b"rdb-filter-only" => {
                 let before = "ERR Unsupported rdb-filter-only option: ";
                 return Err(ErrorReply::quoting(before, value, ""));
             }
             b"rdb-target" if is(value, "redis") || is(value, "valkey") => {
-                wish.is_for_valkey = is(value, "valkey");
+                role_request.is_for_valkey = is(value, "valkey");
             }
-            b"rdb-scopes" if is(value, "listed") => wish.selects_scopes = true,
-            b"rdb-stale" if is(value, "allowed") => wish.allows_stale = true,
+            b"rdb-scopes" if is(value, "listed") => role_request.selects_scopes = true,
+            b"rdb-stale" if is(value, "allowed") => role_request.allows_stale = true,
             b"rdb-target" | b"rdb-scopes" | b"rdb-stale" => return Err(ErrorReply::Syntax),
             _ => {
                 let before = "ERR Unrecognized REPLCONF option: ";
@@ -140,28 +143,33 @@ fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
 
 /// Runs as a unit with the permit, so no transaction is half done, on a replica either.
 fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
-    let wish = session.sync.clone();
+    let role_request = session.sync.clone();
     // A client that has introduced itself as a replica expects a stream behind the file.
-    if !wish.is_for_backup && (wish.knows_mark || wish.port != 0) {
+    if !role_request.is_for_backup && (role_request.knows_mark || role_request.port != 0) {
         return Err(ONLY_BACKUPS);
     }
     if let Some(error) = refusal_of_listener(session)
-        .or_else(|| shard.refusal_of_backup(wish.selects_scopes))
+        .or_else(|| shard.refusal_of_backup(role_request.selects_scopes))
         .or_else(|| {
             shard
                 .refusal_of_stale_backup()
-                .filter(|_| !wish.allows_stale)
+                .filter(|_| !role_request.allows_stale)
         })
     {
         return Err(error);
     }
-    let scopes = shard.scopes.as_ref().filter(|_| wish.selects_scopes);
-    let copies = scopes.map(|of| of.copies_for_backup()).transpose()?;
+    let scopes = shard
+        .scopes
+        .as_ref()
+        .filter(|_| role_request.selects_scopes);
+    let copies = scopes
+        .map(|scoping| scoping.copies_for_backup())
+        .transpose()?;
     // `redis-cli --cluster backup` sends a bare `SYNC` to each master, and expects the keys of its slots.
     let only_shard = shard
         .env
         .all_shards()
-        .find(|id| !wish.is_for_backup && session.peer.door == Door::Shard(*id));
+        .find(|id| !role_request.is_for_backup && session.peer.door == ConnectionKind::Shard(*id));
     let mut dump = shard.begin_dump_for(
         session,
         DumpOptions {

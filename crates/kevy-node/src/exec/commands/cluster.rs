@@ -3,7 +3,7 @@
 mod topology;
 
 use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help, integer, ok, text};
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::shard::Shard;
@@ -239,7 +239,8 @@ impl Shard {
 
     /// Whether the session's port stands for a node that does not own the slot. Tools take any node with keys in a slot for its owner.
     fn is_foreign_slot(&self, session: &Session, slot: u16) -> bool {
-        self.is_node_local(session) && session.peer.door != Door::Shard(self.env.map().owner(slot))
+        self.is_node_local(session)
+            && session.peer.door != ConnectionKind::Shard(self.env.map().owner(slot))
     }
 
     /// The mode as `HELLO` and `INFO` say it.

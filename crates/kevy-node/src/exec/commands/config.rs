@@ -4,7 +4,7 @@ use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::base::Env;
 use crate::clients::{Session, State};
 use crate::exec::control::query::{Answer, Finish, Query};
-use crate::exec::control::{ControlMessage, ControlRequest, KeepRequest};
+use crate::exec::control::{ControlMessage, ControlRequest, DirectoryRequest};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_config::internal::Settings;
@@ -135,7 +135,7 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
         shard.broadcast_control(ControlMessage::Configure(id));
         reply.error(&error);
     });
-    let request = ControlRequest::Keep(KeepRequest::Log(is_on));
+    let request = ControlRequest::Keep(DirectoryRequest::Log(is_on));
     Ok(Finish::new(move |shard, _, _, _| {
         shard.exec.follow_up = Some((request, finish));
     }))

@@ -331,7 +331,11 @@ fn cluster(shard: &Shard, _: &Total) -> String {
 
 fn keyspace(_: &Shard, total: &Total) -> String {
     let mut sums: BTreeMap<u32, (usize, u128, u128, usize)> = BTreeMap::new();
-    for size in total.summaries.iter().flat_map(|of| &of.stats.databases) {
+    for size in total
+        .summaries
+        .iter()
+        .flat_map(|summary| &summary.stats.databases)
+    {
         let (keys, expires, ttl, hashes) = sums.entry(size.database).or_default();
         *keys += size.keys;
         *hashes += size.with_expiring_fields;

@@ -6,7 +6,9 @@ use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, integer, is};
 use crate::clients::{Session, State};
 use crate::exec::ControlMessage;
 use crate::exec::control::query::{Answer, Finish, Query};
-use crate::replication::{ReplicaQuestion, ReplicationReport, Side, Standing, Token, address_of};
+use crate::replication::{
+    ReplicaQuestion, ReplicationReport, ReportedRole, Side, Token, address_of,
+};
 use crate::shard::Shard;
 use bytes::BytesMut;
 
@@ -135,8 +137,7 @@ pub(super) fn connected_replicas(
 pub(super) fn cut_links(side: Side) -> Outcome {
     let finish = Finish::new(move |shard, _, answers, reply| {
         let report = report(answers);
-        let is_linked =
-            matches!(&report.standing, Standing::Replica { link, .. } if link.up || link.syncing);
+        let is_linked = matches!(&report.standing, ReportedRole::Replica { link, .. } if link.up || link.syncing);
         let count = match side {
             Side::Replicas => connected_replicas(&report).count() + shard.redis_replicas().len(),
             Side::Primary => is_linked.into(),
@@ -164,7 +165,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
         let report = report(answers);
         let offset = shard.offset_for_redis().unwrap_or(report.offset);
         match &report.standing {
-            standing @ Standing::Replica { link, .. } => {
+            standing @ ReportedRole::Replica { link, .. } => {
                 let (host, port) = standing.primary().unwrap_or_default();
                 reply.array(5);
                 reply.bulk(b"slave");
@@ -173,13 +174,15 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
                 reply.bulk(link.state.as_bytes());
                 reply.integer(offset.cast_signed());
             }
-            Standing::Alone | Standing::Primary => {
+            ReportedRole::Alone | ReportedRole::Primary => {
                 let of_kevy = connected_replicas(&report)
                     .map(|replica| (address_of(replica), replica.offset));
-                let of_redis = shard
-                    .redis_replicas()
-                    .into_iter()
-                    .map(|of| (of.address.clone(), shard.offset_of_redis(&of, offset)));
+                let of_redis = shard.redis_replicas().into_iter().map(|replica| {
+                    (
+                        replica.address.clone(),
+                        shard.offset_of_redis(&replica, offset),
+                    )
+                });
                 let replicas: Vec<_> = of_kevy.chain(of_redis).collect();
                 reply.array(3);
                 reply.bulk(b"master");
@@ -405,11 +408,11 @@ impl Shard {
     pub(crate) fn misdirected(&self) -> ErrorReply {
         let standing = self.replication_report().standing;
         let text = match &standing {
-            Standing::Replica { .. } => match standing.primary() {
+            ReportedRole::Replica { .. } => match standing.primary() {
                 Some((host, port)) => format!("MISDIRECTED writer is {host}:{port}"),
                 None => "MISDIRECTED no writer is elected".into(),
             },
-            Standing::Alone | Standing::Primary => {
+            ReportedRole::Alone | ReportedRole::Primary => {
                 format!(
                     "MISDIRECTED writer is {}:{}",
                     self.announced_host(),

@@ -179,7 +179,7 @@ fn library(
     if !session.forwarded.is_link {
         return Err(NOT_A_LINK);
     }
-    let changed_at = parse_i64(args.at(3)).and_then(|of| u64::try_from(of).ok());
+    let changed_at = parse_i64(args.at(3)).and_then(|number| u64::try_from(number).ok());
     let change = LibraryChange {
         name: String::from_utf8_lossy(args.at(2)).into(),
         at: changed_at.ok_or(ErrorReply::NotInteger)?,

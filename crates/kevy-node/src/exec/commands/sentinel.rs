@@ -117,8 +117,13 @@ impl Shard {
 
     fn down_after_millis(&self) -> String {
         let config = self.env.config();
-        let of_scopes = || config.scopes.as_ref().map(|of| of.timing.down_after);
-        let down_after = config.election.map(|of| of.timing.down_after);
+        let of_scopes = || {
+            config
+                .scopes
+                .as_ref()
+                .map(|scopes| scopes.timing.down_after)
+        };
+        let down_after = config.election.map(|election| election.timing.down_after);
         let down_after = down_after.or_else(of_scopes).unwrap_or_default();
         down_after.as_millis().to_string()
     }
@@ -173,7 +178,7 @@ impl Shard {
 /// The other members that answer clients.
 fn others(view: &GroupView) -> impl Iterator<Item = &MemberView> {
     let members = view.members().iter();
-    members.filter(|of| of.id != view.own().id && !of.is_embedded && !of.is_removed)
+    members.filter(|member| member.id != view.own().id && !member.is_embedded && !member.is_removed)
 }
 
 /// 40 hex digits that depend on the member's name alone, so that all members tell the same.
@@ -220,8 +225,12 @@ fn master_address(
     );
     let now = shard.env.now().monotonic;
     let is_handing_over = shard.clients.has_failover_pause()
-        || shard.scopes.as_ref().is_some_and(|of| of.has_waits(now));
-    let last = (view.last_primary()).filter(|of| is_handing_over || !std::ptr::eq(*of, view.own()));
+        || shard
+            .scopes
+            .as_ref()
+            .is_some_and(|scoping| scoping.has_waits(now));
+    let last = (view.last_primary())
+        .filter(|primary| is_handing_over || !std::ptr::eq(*primary, view.own()));
     let named = view.primary().or(last);
     match named.filter(|_| shard.named_group(args).is_ok()) {
         Some(primary) => {
@@ -265,9 +274,14 @@ fn replicas(
     reply: &mut BytesMut,
 ) -> Answered {
     let view = shard.named_group(args)?;
-    let describe = |of: &MemberView| {
-        let mut fields = shard.instance_fields(of.address(), of, of.port, flags("slave", of));
-        let is_linked = of.is_up && view.primary().is_some();
+    let describe = |member: &MemberView| {
+        let mut fields = shard.instance_fields(
+            member.address(),
+            member,
+            member.port,
+            flags("slave", member),
+        );
+        let is_linked = member.is_up && view.primary().is_some();
         fields.extend([
             ("role-reported", "slave".into()),
             (
@@ -290,14 +304,14 @@ fn sentinels(
     reply: &mut BytesMut,
 ) -> Answered {
     let view = shard.named_group(args)?;
-    let describe = |of: &MemberView| {
+    let describe = |member: &MemberView| {
         // A client of the Sentinel port is given Sentinel ports, and any other client main ports.
-        let port = of.sentinel_port.filter(|_| session.is_sentinel);
+        let port = member.sentinel_port.filter(|_| session.is_sentinel);
         shard.instance_fields(
-            run_id(of),
-            of,
-            port.unwrap_or(of.port),
-            flags("sentinel", of),
+            run_id(member),
+            member,
+            port.unwrap_or(member.port),
+            flags("sentinel", member),
         )
     };
     let all: Vec<_> = others(&view).map(describe).collect();
@@ -317,7 +331,7 @@ fn check_quorum(
     reply: &mut BytesMut,
 ) -> Answered {
     let view = shard.named_group(args)?;
-    let up = view.members().iter().filter(|of| of.is_up).count();
+    let up = view.members().iter().filter(|member| member.is_up).count();
     if up < view.quorum() {
         let text = format!(
             "NOQUORUM {up} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"

@@ -2,7 +2,7 @@
 
 use super::{ADMIN, ALWAYS, Answered, NodeSpec, Outcome, ROW, help, info, is};
 use crate::clients::Session;
-use crate::exec::control::{ControlRequest, KeepRequest};
+use crate::exec::control::{ControlRequest, DirectoryRequest};
 use crate::exec::scripting::subcommands::busy_error;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -192,7 +192,7 @@ fn shutdown(
     let saves = save.unwrap_or_else(|| shard.durability.has_save_points(&shard.env));
     if saves && shard.durability.saves_dumps() {
         let is_forced = args.skip(1).iter().any(|option| is(option, "force"));
-        let request = ControlRequest::Keep(KeepRequest::Shutdown { is_forced });
+        let request = ControlRequest::Keep(DirectoryRequest::Shutdown { is_forced });
         shard.request_control(session, request, b"");
         return Ok(Outcome::Later);
     }

@@ -33,10 +33,10 @@ pub enum Message {
     Opened,
     /// The sender knows that the log is open.
     Ready,
-    /// A query that the receiver answers with `Told`.
+    /// A query that the receiver answers with `Answer`.
     Ask(TransactionId, Query),
     /// The answer to a query.
-    Told(TransactionId, Box<Answer>),
+    Answer(TransactionId, Box<Answer>),
     /// A connection listens for changes of keys that begin with these prefixes.
     Listen(ConnectionId, Vec<Bytes>),
     /// A connection listens for changes no more.

@@ -21,11 +21,11 @@ pub struct Control(pub(crate) ControlMessage);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ControlMessage {
-    /// A control request, which the receiver answers with `Told`.
+    /// A control request, which the receiver answers with `Answer`.
     Ask(TransactionId, ControlRequest),
-    /// Put the shared settings into force; `Told` answers.
+    /// Put the shared settings into force; `Answer` answers.
     Configure(TransactionId),
-    /// Asks shard 0 to wait for the followers of scopes. It answers with `Told`.
+    /// Asks shard 0 to wait for the followers of scopes. It answers with `Answer`.
     AwaitFollowers(TransactionId, FollowerWait),
     /// Pause writes for this shutdown, and report.
     PrepareShutdown(TransactionId),
@@ -56,8 +56,8 @@ pub(crate) enum ControlMessage {
     CutLinks(Side),
     /// A step of a node that follows a Redis.
     Redis(RedisStep),
-    /// Take this step of a save or a log switch, and answer with `Told`.
-    Keep(TransactionId, KeepPhase),
+    /// Take this step of a save or a log switch, and answer with `Answer`.
+    Keep(TransactionId, DirectoryPhase),
 }
 
 /// What a client asks of shard 0.
@@ -68,7 +68,7 @@ pub(crate) enum ControlRequest {
     /// `FAILOVER` without a target, with its timeout.
     FailOver(Duration),
     SentinelFailover,
-    Keep(KeepRequest),
+    Keep(DirectoryRequest),
     /// A replica asks for a stream over the port of the clients.
     AdmitReplica,
     /// `BACKUP.HEAD`.
@@ -79,7 +79,7 @@ pub(crate) enum ControlRequest {
 
 /// What shard 0 is to do with the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeepRequest {
+pub(crate) enum DirectoryRequest {
     /// Write the RDB file.
     Save,
     /// Write the RDB file with writes paused, and then shut down; if that is forced, also after a
@@ -89,9 +89,9 @@ pub(crate) enum KeepRequest {
     Log(bool),
 }
 
-/// A step that every shard takes for a `KeepRequest`.
+/// A step that every shard takes for a `DirectoryRequest`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum KeepPhase {
+pub(crate) enum DirectoryPhase {
     /// Let writes wait.
     Pause,
     Resume,

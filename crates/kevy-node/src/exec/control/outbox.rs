@@ -102,7 +102,7 @@ impl Shard {
 
     /// Answers a client's question.
     pub(crate) fn reply(&mut self, (to, id): Caller, answer: impl Into<Answer>) {
-        self.send(to, Message::Told(id, Box::new(answer.into())));
+        self.send(to, Message::Answer(id, Box::new(answer.into())));
     }
 
     /// Queues the wake-ups and the messages about clients that were asked for since the last call.

@@ -5,7 +5,7 @@ use super::summary::Summary;
 use crate::base::{Reply, Slot};
 use crate::clients::{PauseMode, Publication, Session, Topic};
 use crate::durability::{SaveKind, SaveReport};
-use crate::replication::{ReplicaQuestion, ReplicationReport, RoleWish};
+use crate::replication::{ReplicaQuestion, ReplicationReport, RoleRequest};
 use crate::scopes::ScopeRequest;
 use crate::shard::Shard;
 use bytes::Bytes;
@@ -75,7 +75,7 @@ pub enum Query {
         saves: bool,
     },
     /// Change the replication role; shard 0 answers when it is done.
-    ChangeRole(RoleWish),
+    ChangeRole(RoleRequest),
     /// Do something about scopes; shard 0 answers when it is done.
     Scopes(ScopeRequest),
     /// Wait for replicas until the deadline, and answer with the result.

@@ -162,7 +162,7 @@ impl Shard {
     }
 
     /// A shard has answered.
-    pub(crate) fn told(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
+    pub(crate) fn collect_answer(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
         let Some(mut pending) = self.exec.questions.remove(&id.sequence) else {
             return;
         };

@@ -199,7 +199,7 @@ impl Shard {
             keyspace: figures.keyspace,
             clients: self.clients.connected(),
             blocked_clients: self.clients.blocked_sessions()
-                + paused.filter(|of| of.is_paused()).count(),
+                + paused.filter(|session| session.is_paused()).count(),
             largest_input_bytes: buffers.largest_input,
             largest_output_bytes: buffers.largest_output,
             keys: figures.keys,

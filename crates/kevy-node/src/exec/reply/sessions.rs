@@ -35,7 +35,7 @@ impl Shard {
     }
 
     pub(crate) fn close_slow(&mut self, slot: Slot) {
-        if (self.clients.session(slot)).is_some_and(|of| of.has_outgrown_all(&self.env)) {
+        if (self.clients.session(slot)).is_some_and(|session| session.has_outgrown_all(&self.env)) {
             self.evict_client(slot);
         } else if let Some(session) = self.clients.session(slot) {
             let held = session.replies.len_bytes();

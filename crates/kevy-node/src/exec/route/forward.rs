@@ -89,7 +89,10 @@ impl Shard {
         if session.forwarded.is_link {
             let now = self.env.now().monotonic;
             return session.forwarded.has_sent
-                || self.scopes.as_ref().is_some_and(|of| of.may_pass_on(now));
+                || self
+                    .scopes
+                    .as_ref()
+                    .is_some_and(|scoping| scoping.may_pass_on(now));
         }
         self.env.settings().cluster.forward && !session.forwarded.is_off && !session.is_sentinel
     }
@@ -116,7 +119,8 @@ impl Shard {
     }
 
     fn is_alive(&self, hop: Hop) -> bool {
-        self.forwarding().is_some_and(|of| of.is_alive(hop.link))
+        self.forwarding()
+            .is_some_and(|forwarding| forwarding.is_alive(hop.link))
     }
 
     /// Whether keys that the session watches at another member may have changed unnoticed.
@@ -142,9 +146,11 @@ impl Shard {
             (Handler::Node(row), Some(queue))
                 if row.kind() == command::Kind::Exec && !queue.is_tainted() =>
             {
-                let mut handlers = queue.iter().map(|of| self.commands.found(of.index).handler);
-                let writes =
-                    handlers.any(|of| matches!(of, Handler::Engine(row) if may_write(row)));
+                let mut handlers = queue
+                    .iter()
+                    .map(|queued| self.commands.found(queued.index).handler);
+                let writes = handlers
+                    .any(|handler| matches!(handler, Handler::Engine(row) if may_write(row)));
                 if writes { Kind::Write } else { Kind::Read }
             }
             (Handler::Engine(_) | Handler::Node(_), _) => Kind::Other,
@@ -166,7 +172,8 @@ impl Shard {
         let member = self.destination(session, kind, found, args);
         if let Some((hop, count)) = session.forwarded.pending {
             let forwarding = self.forwarding()?;
-            let is_same = member.and_then(|of| forwarding.find(session.id, of)) == Some(hop.link);
+            let is_same =
+                member.and_then(|member| forwarding.find(session.id, member)) == Some(hop.link);
             let has_room =
                 count < FORWARDED_REQUESTS && forwarding.unsent_bytes(hop.link) < FORWARDED_BYTES;
             // A blocking request has the link to itself, so that closing the link cancels only that request.
@@ -221,7 +228,7 @@ impl Shard {
         } else {
             self.reachable_writer(session, &keys)
         };
-        member.filter(|member| !is_tied_here && watched_at.is_none_or(|of| of == *member))
+        member.filter(|member| !is_tied_here && watched_at.is_none_or(|watched| watched == *member))
     }
 
     /// The keys of a transaction, and whether it has something that must happen on this member, such as `FLUSHALL`.
@@ -326,14 +333,14 @@ impl Shard {
             queue
                 .iter()
                 .flat_map(|queue| queue.iter())
-                .map(|of| of.request.args())
+                .map(|queued| queued.request.args())
         };
         let scripts: Vec<_> = queued()
             .chain([args])
-            .filter_map(|of| self.script_of(of))
+            .filter_map(|request| self.script_of(request))
             .collect();
         let calls_function = (queued().chain([args]))
-            .any(|of| self.commands.kind_of(of.at(0)) == command::Kind::Function);
+            .any(|request| self.commands.kind_of(request.at(0)) == command::Kind::Function);
         let (libraries, now) = (&self.scripts, self.env.now().monotonic);
         let (number, version) = (session.begin_reply(), session.client.version);
         let database = session.selection.database;
@@ -380,7 +387,7 @@ impl Shard {
         let reply = self
             .scopes
             .as_mut()
-            .and_then(|of| of.forwarding_mut().poll_reply());
+            .and_then(|scoping| scoping.forwarding_mut().poll_reply());
         let Some((client, number, reply)) = reply else {
             return false;
         };

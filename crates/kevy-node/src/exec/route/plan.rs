@@ -1,6 +1,6 @@
 //! Finds the stores of a command's keys.
 
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::shard::Shard;
 use kevy_engine::Command;
@@ -19,7 +19,7 @@ impl Shard {
     /// Whether the planned command has one key, and came to the port of a shard that does not own it.
     #[inline]
     fn is_at_other_port(&self, session: &Session) -> bool {
-        matches!((session.peer.door, self.exec.plan.keys()), (Door::Shard(door), [(_, owner)]) if door != *owner)
+        matches!((session.peer.door, self.exec.plan.keys()), (ConnectionKind::Shard(door), [(_, owner)]) if door != *owner)
     }
 
     /// Decides whether the planned command is redirected. The answer is kept, because the master may change before the command runs.

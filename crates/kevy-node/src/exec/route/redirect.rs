@@ -1,7 +1,7 @@
 //! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
 
 use super::forward::{may_write, push_keys};
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::exec::parse::command_table::{Found, Handler};
 use crate::exec::run::keys::Call;
@@ -18,7 +18,7 @@ const CLUSTER_DOWN: ErrorReply = ErrorReply::text("CLUSTERDOWN The cluster is do
 
 /// Which commands with keys a follower runs itself.
 #[derive(Clone, Copy)]
-enum Takes {
+enum LocalCommands {
     Nothing,
     Reads,
     ReadsAndScripts,
@@ -41,7 +41,7 @@ impl Shard {
     /// Whether the session's port acts as a node of its own (`[cluster] node_local`).
     #[inline]
     pub(in crate::exec) fn is_node_local(&self, session: &Session) -> bool {
-        matches!(session.peer.door, Door::Shard(_)) && self.env.is_node_local()
+        matches!(session.peer.door, ConnectionKind::Shard(_)) && self.env.is_node_local()
     }
 
     /// `-MOVED` to the port of the shard that owns `key`.
@@ -87,9 +87,9 @@ impl Shard {
             return None;
         }
         let takes = match session.client.readonly {
-            true => Takes::ReadsAndScripts,
-            false if self.redirects_reads(session) => Takes::Nothing,
-            false => Takes::Reads,
+            true => LocalCommands::ReadsAndScripts,
+            false if self.redirects_reads(session) => LocalCommands::Nothing,
+            false => LocalCommands::Reads,
         };
         // The role may have changed since the commands of a transaction were queued.
         let queue = session
@@ -98,10 +98,10 @@ impl Shard {
             .filter(|_| found.handler.kind() == Kind::Exec);
         let mut queued = queue.flat_map(|queue| queue.iter());
         let key = key_for_primary(found.handler, args, takes).or_else(|| {
-            queued.find_map(|of| {
+            queued.find_map(|queued| {
                 key_for_primary(
-                    self.commands.found(of.index).handler,
-                    of.request.args(),
+                    self.commands.found(queued.index).handler,
+                    queued.request.args(),
                     takes,
                 )
             })
@@ -118,7 +118,11 @@ impl Shard {
         let mut reply = BytesMut::new();
         self.run_planned(call, &mut reply);
         let is_refused = self.is_follower_port(session) && reply.starts_with(b"-READONLY ");
-        let key = key_for_primary(Handler::Engine(call.command), call.args, Takes::Reads);
+        let key = key_for_primary(
+            Handler::Engine(call.command),
+            call.args,
+            LocalCommands::Reads,
+        );
         match key
             .filter(|_| is_refused)
             .and_then(|key| self.redirect_key(session, key))
@@ -138,12 +142,12 @@ impl Shard {
     }
 
     fn is_follower_port(&self, session: &Session) -> bool {
-        matches!(session.peer.door, Door::Shard(_)) && self.is_replica()
+        matches!(session.peer.door, ConnectionKind::Shard(_)) && self.is_replica()
     }
 
     fn redirect_key(&self, session: &Session, key: &[u8]) -> Option<ErrorReply> {
         let view = self.cluster_view()?;
-        let primary = view.primary().filter(|of| of.id != view.own().id);
+        let primary = view.primary().filter(|primary| primary.id != view.own().id);
         Some(primary.map_or(CLUSTER_DOWN, |_| {
             self.moved_within(Some(&view), session, key)
         }))
@@ -151,7 +155,7 @@ impl Shard {
 }
 
 /// The key by which a command is routed, unless a follower may run it.
-fn key_for_primary(handler: Handler, args: Args<'_>, takes: Takes) -> Option<&[u8]> {
+fn key_for_primary(handler: Handler, args: Args<'_>, takes: LocalCommands) -> Option<&[u8]> {
     match handler {
         // Only the primary reaches the subscribers of all members.
         Handler::Node(row) if row.kind().publishes() => args.get(1),
@@ -159,9 +163,9 @@ fn key_for_primary(handler: Handler, args: Args<'_>, takes: Takes) -> Option<&[u
         Handler::Engine(row) => {
             let mut keys = Vec::new();
             let is_taken = match takes {
-                Takes::Nothing => false,
-                Takes::Reads => !may_write(row),
-                Takes::ReadsAndScripts => true,
+                LocalCommands::Nothing => false,
+                LocalCommands::Reads => !may_write(row),
+                LocalCommands::ReadsAndScripts => true,
             };
             if row.is_write() || !is_taken {
                 push_keys(row, args, &mut keys);

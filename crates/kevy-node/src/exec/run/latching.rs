@@ -138,26 +138,26 @@ impl Shard {
 
     /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
     #[cold]
-    fn wait_attending(&mut self, wait: impl Fn(&mut Stores) -> bool) {
+    fn wait_while_serving(&mut self, wait: impl Fn(&mut Stores) -> bool) {
         while !wait(&mut self.stores) {
             if self.env.config().process.scripts.is_busy() {
-                self.attend();
+                self.serve_while_busy();
             }
         }
         self.refresh_time();
     }
 
     #[inline]
-    pub(in crate::exec) fn latch_attending(&mut self, id: ShardId) {
+    pub(in crate::exec) fn latch_while_serving(&mut self, id: ShardId) {
         if !self.stores.try_latch(id) {
-            self.wait_attending(|stores| stores.wait_for(id));
+            self.wait_while_serving(|stores| stores.wait_for(id));
         }
     }
 
     /// Outside of units: latches one store in place of whatever is held.
     pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
         self.stores.release();
-        self.latch_attending(id);
+        self.latch_while_serving(id);
         self.run_parts(id);
         self.stores.get(id)
     }
@@ -166,7 +166,7 @@ impl Shard {
     pub(crate) fn take_permit(&mut self) {
         self.stores.release();
         if !self.stores.try_permit() {
-            self.wait_attending(Stores::wait_for_permit);
+            self.wait_while_serving(Stores::wait_for_permit);
         }
     }
 
@@ -174,7 +174,7 @@ impl Shard {
     pub(crate) fn latch_all(&mut self) {
         self.take_permit();
         let Ok(()) = self.latch_every_store::<std::convert::Infallible>(|shard, id| {
-            shard.latch_attending(id);
+            shard.latch_while_serving(id);
             Ok(())
         });
     }

@@ -28,7 +28,7 @@ impl Shard {
         session: &mut Session,
         keys: Args<'_>,
     ) -> Result<(), ErrorReply> {
-        let is_latched = !self.exec.is_attending && !self.stores.held().is_empty();
+        let is_latched = !self.exec.is_serving_while_busy && !self.stores.held().is_empty();
         for key in keys.iter() {
             let key = KeyRef::new(session.selection.database, key);
             if !session.watched.insert(key.owned()) {
@@ -70,7 +70,9 @@ impl Shard {
         reply: &mut BytesMut,
     ) -> Answered {
         let is_hit = self.end_watches(session);
-        let handlers = queue.iter().map(|of| self.commands.found(of.index).handler);
+        let handlers = queue
+            .iter()
+            .map(|queued| self.commands.found(queued.index).handler);
         let flags = handlers.map(Handler::flags).fold(Flags::NONE, Flags::with);
         if let Err(error) = self.admit_access(flags, self.is_out_of_memory()) {
             return Err(aborted_because(&error.to_string()));

@@ -1,6 +1,6 @@
 //! Prefetches the keys of a pipeline, of several connections or of one command, so that their cache misses overlap and latches are held for less long.
 
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::base::Slot;
 use crate::clients::Session;
 use crate::exec::parse::command_table::Class;
@@ -214,8 +214,8 @@ impl Shard {
         input: &[u8],
     ) {
         if !self.exec.prefetcher.is_worthwhile
-            || self.exec.is_attending
-            || (self.has_many_active() && !matches!(session.peer.door, Door::Shard(_)))
+            || self.exec.is_serving_while_busy
+            || (self.has_many_active() && !matches!(session.peer.door, ConnectionKind::Shard(_)))
         {
             return;
         }

@@ -100,7 +100,10 @@ impl Renames {
     /// Drops all stagings once writes are refused, because this node may become a replica with
     /// another log.
     pub(in crate::exec) fn cancel(&mut self) {
-        let renames = self.waiting.iter_mut().flat_map(|of| &mut of.renames);
+        let renames = self
+            .waiting
+            .iter_mut()
+            .flat_map(|waiting| &mut waiting.renames);
         renames.for_each(|rename| rename.staging = None);
     }
 
@@ -110,7 +113,12 @@ impl Renames {
             "it runs in the turn that admits it"
         );
         let mut in_line = self.waiting.iter().skip(STAGING_SESSIONS);
-        assert!(in_line.all(|of| of.renames.iter().all(|of| of.staging.is_none())));
+        assert!(in_line.all(|waiting| {
+            waiting
+                .renames
+                .iter()
+                .all(|rename| rename.staging.is_none())
+        }));
     }
 }
 
@@ -171,7 +179,10 @@ impl Shard {
 
         session.state = State::Parked;
         let waiting = &mut self.exec.renames.waiting;
-        if waiting.iter().all(|of| of.connection != session.id) {
+        if waiting
+            .iter()
+            .all(|waiting| waiting.connection != session.id)
+        {
             waiting.push_back(Waiter {
                 connection: session.id,
                 slot: session.slot,
@@ -266,8 +277,8 @@ impl Shard {
     pub(crate) fn renames_deadline(&self) -> Option<Instant> {
         let active = self.exec.renames.waiting.iter().take(STAGING_SESSIONS);
         active
-            .filter(|of| self.has_room_for_piece(of))
-            .map(|of| of.rests_until.max(self.env.now().monotonic))
+            .filter(|waiting| self.has_room_for_piece(waiting))
+            .map(|waiting| waiting.rests_until.max(self.env.now().monotonic))
             .min()
     }
 

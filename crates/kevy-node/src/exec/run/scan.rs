@@ -2,7 +2,7 @@
 //! keys as it is to look at. So one call covers a small keyspace, as in Redis.
 
 use super::keys::Call;
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::shard::Shard;
 use bytes::BytesMut;
@@ -16,7 +16,7 @@ impl Shard {
     /// The one store that the session's `SCAN`, `KEYS` and `DBSIZE` cover, unless they cover all.
     #[inline]
     pub(in crate::exec) fn scanned_store(&self, session: &Session) -> Option<ShardId> {
-        let Door::Shard(id) = session.peer.door else {
+        let ConnectionKind::Shard(id) = session.peer.door else {
             return None;
         };
         (self.env.settings().cluster.local_scan || self.env.is_node_local()).then_some(id)

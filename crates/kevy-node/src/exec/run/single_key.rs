@@ -5,7 +5,7 @@
 //! general path, before it has any effect.
 
 use super::keys::Call;
-use crate::base::{Door, Mutation};
+use crate::base::{ConnectionKind, Mutation};
 use crate::clients::{Session, State};
 use crate::exec::admit::admission::Allowed;
 use crate::exec::parse::command_table::Found;
@@ -80,13 +80,13 @@ impl Shard {
             && !(session.is_sentinel || session.is_listening() || self.may_forward(session));
         is_plain_session
             && !(self.clients.has_pause() || self.clients.has_monitors())
-            && !(self.exec.is_attending || self.env.config().process.scripts.is_busy())
+            && !(self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy())
     }
 
     /// Latches a store and begins a unit, if that takes no waiting and no eviction.
     #[inline]
     fn begin_usual_unit(&mut self, session: &Session, id: ShardId) -> Option<Allowed> {
-        if matches!(session.peer.door, Door::Shard(door) if door != id)
+        if matches!(session.peer.door, ConnectionKind::Shard(door) if door != id)
             || self.clients.has_leftovers()
             || self.exceeds_maxmemory()
             || !self.try_latch_idle(id)

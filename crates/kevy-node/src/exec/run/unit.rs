@@ -259,7 +259,11 @@ impl Shard {
         let queues = &self.shared.queues;
         if let &[id] = self.stores.held() {
             self.stores.number_barriers();
-            let before_queued = |open: u64| queues.first_pinned(id).map_or(open, |of| of.min(open));
+            let before_queued = |open: u64| {
+                queues
+                    .first_pinned(id)
+                    .map_or(open, |pinned| pinned.min(open))
+            };
             let epoch = self.stores.commit(id, before_queued);
             let view = self.leased_view();
             return self.exec.unit.dependencies.add(epoch, view);

@@ -63,7 +63,7 @@ impl Shard {
     /// Whether there is something to apply, and the log takes it. Otherwise the link is not read, and the primary holds it.
     pub(crate) fn has_work_from_redis(&self) -> bool {
         let has_due_fields = self.has_due_late_fields();
-        let has_work = |of: &Replication| of.has_redis_work(has_due_fields);
+        let has_work = |replication: &Replication| replication.has_redis_work(has_due_fields);
         self.replication.as_deref().is_some_and(has_work)
             && !self.durability.is_log_congested()
             && !self.durability.has_log_fault()

@@ -14,11 +14,11 @@ use std::time::Duration;
 
 /// The host's callback that serves clients during a slow script.
 #[derive(Default)]
-pub(crate) struct Attendant(Option<Box<Attend>>);
+pub(crate) struct BusyHandler(Option<Box<ServeWhileBusy>>);
 
-type Attend = dyn FnMut(&mut Shard);
+type ServeWhileBusy = dyn FnMut(&mut Shard);
 
-impl fmt::Debug for Attendant {
+impl fmt::Debug for BusyHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() {
             "Attendant"
@@ -44,7 +44,7 @@ impl Active<'_, '_> {
         };
         signals.report(shard.env.id(), script.clone());
         shard.refuse_parts(&busy_error(script.is_function));
-        shard.attend();
+        shard.serve_while_busy();
         // As in Redis, `TIME` stands still only until a script is slow.
         shard.exec.unit.unix_micros = None;
         signals.report(shard.env.id(), script)
@@ -53,21 +53,21 @@ impl Active<'_, '_> {
 
 impl Shard {
     /// Sets the callback that serves clients during a slow script.
-    pub(crate) fn set_attendant(&mut self, attend: impl FnMut(&mut Self) + 'static) {
-        self.exec.attendant = Attendant(Some(Box::new(attend)));
+    pub(crate) fn set_busy_handler(&mut self, serve_while_busy: impl FnMut(&mut Self) + 'static) {
+        self.exec.busy_handler = BusyHandler(Some(Box::new(serve_while_busy)));
     }
 
     /// Serves clients in the middle of a script, and leaves everything else as it was.
-    pub(crate) fn attend(&mut self) {
-        let Some(mut attend) = self.exec.attendant.0.take() else {
+    pub(crate) fn serve_while_busy(&mut self) {
+        let Some(mut serve_while_busy) = self.exec.busy_handler.0.take() else {
             return;
         };
         let stopwatch = self.metrics.replace_stopwatch(Stopwatch::default());
-        self.exec.is_attending = true;
-        attend(self);
-        self.exec.is_attending = false;
+        self.exec.is_serving_while_busy = true;
+        serve_while_busy(self);
+        self.exec.is_serving_while_busy = false;
         self.metrics.replace_stopwatch(stopwatch);
-        self.exec.attendant = Attendant(Some(attend));
+        self.exec.busy_handler = BusyHandler(Some(serve_while_busy));
     }
 
     /// Ends the scripts that are slow, on all shards: the process is to stop.

@@ -4,7 +4,7 @@ use super::{ELECTED, Fence, Next, Step, address};
 use crate::base::Env;
 use crate::replication::Replication;
 use crate::replication::events::{Event, Notice};
-use crate::replication::requests::RoleWish;
+use crate::replication::requests::RoleRequest;
 use crate::replication::upstream::Upstream;
 use kevy_proto::replication::Epoch;
 use kevy_replicate::psync::{Identity, identify};
@@ -20,8 +20,8 @@ impl Replication {
         let Some(change) = self.change() else {
             return;
         };
-        match (change.step.clone(), change.wish.clone(), answer) {
-            (Step::Asking, RoleWish::Follow { .. }, Err(why)) if elects => {
+        match (change.step.clone(), change.role_request.clone(), answer) {
+            (Step::Asking, RoleRequest::Follow { .. }, Err(why)) if elects => {
                 self.fail_change(&format!("no Redis answers there ({why}), and {ELECTED}"));
             }
             (Step::Asking | Step::Promoting(_), _, Err(why)) => {
@@ -30,7 +30,7 @@ impl Replication {
             }
             (
                 Step::Asking,
-                RoleWish::FailOver {
+                RoleRequest::FailOver {
                     host,
                     port,
                     timeout,
@@ -45,7 +45,7 @@ impl Replication {
                     self.tell_election(Notice::TargetNamed(caller, name, address, timeout));
                 }
             }
-            (Step::Asking, wish, Ok(text)) => self.take_port_base(env, &wish, text),
+            (Step::Asking, role_request, Ok(text)) => self.take_port_base(env, &role_request, text),
             (Step::Promoting(upstream), _, Ok(text)) => {
                 if text.starts_with(b"+OK") {
                     self.begin_following(upstream, Epoch(0), false);
@@ -66,15 +66,17 @@ impl Replication {
         }
     }
 
-    fn take_port_base(&mut self, env: &Env, wish: &RoleWish, text: &[u8]) {
-        let (RoleWish::Follow { host, port } | RoleWish::FailOver { host, port, .. }) = wish else {
+    fn take_port_base(&mut self, env: &Env, role_request: &RoleRequest, text: &[u8]) {
+        let (RoleRequest::Follow { host, port } | RoleRequest::FailOver { host, port, .. }) =
+            role_request
+        else {
             return;
         };
         let upstream = |port_base| Upstream {
             host: host.clone(),
             port_base,
         };
-        let is_target = matches!(wish, RoleWish::FailOver { .. });
+        let is_target = matches!(role_request, RoleRequest::FailOver { .. });
         let next = match identify(text) {
             Identity::Kevy(_) | Identity::StandaloneKevy if env.elects() => {
                 return self.fail_change(&format!("{host}:{port} is a kevy, and {ELECTED}"));

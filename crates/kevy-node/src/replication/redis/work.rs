@@ -76,7 +76,7 @@ impl Replication {
             self.spool.clear();
             if let Some(psync) = self
                 .psync_mut()
-                .filter(|of| of.is_loading() || of.is_installing())
+                .filter(|psync| psync.is_loading() || psync.is_installing())
             {
                 psync.retry(reason, env.now().monotonic);
             } else if let Some(psync) = self.psync_mut() {
@@ -119,9 +119,9 @@ impl Replication {
             return false;
         };
         let is_fenced = self.fence.is_some()
-            || self
-                .change()
-                .is_some_and(|of| matches!(of.step, Step::Holding { .. } | Step::Fencing { .. }));
+            || self.change().is_some_and(|change| {
+                matches!(change.step, Step::Holding { .. } | Step::Fencing { .. })
+            });
         let may_load = self.is_hidden_everywhere && self.is_partially_synced || !self.is_replica();
         !is_fenced
             && if psync.is_installing() {
@@ -138,7 +138,10 @@ impl Replication {
 
     /// Whether all that came from a Redis is applied and logged, also the parts that the shard has put off.
     pub(in crate::replication) fn is_redis_at_rest(&self) -> bool {
-        let has_deferred_work = self.redis.as_ref().is_some_and(|of| of.has_deferred_work);
+        let has_deferred_work = self
+            .redis
+            .as_ref()
+            .is_some_and(|redis| redis.has_deferred_work);
         self.psync().is_none_or(Psync::is_at_rest) && !self.has_redis_work(has_deferred_work)
     }
 

@@ -126,7 +126,8 @@ impl Link {
         let known = self
             .libraries
             .filter(|(_, at)| !self.has_refused_library || now < *at + LIBRARIES_AGAIN_AFTER);
-        let Some((version, changes)) = scripts.library_changes(known.map(|(of, _)| of)) else {
+        let Some((version, changes)) = scripts.library_changes(known.map(|(version, _)| version))
+        else {
             return;
         };
         (self.libraries, self.has_refused_library) = (Some((version, now)), false);

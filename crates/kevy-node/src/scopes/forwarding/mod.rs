@@ -101,7 +101,7 @@ impl Forwarding {
                 self.by_slot.remove(&slot);
                 env.sockets().close(slot);
             }
-            None => self.waiting.retain(|of| *of != number),
+            None => self.waiting.retain(|waiting| *waiting != number),
         }
         if !link.is_idle() {
             tracing::debug!("Forwarding to {} has failed: {reason}", link.address);
@@ -149,7 +149,11 @@ impl Forwarding {
         }
         let has_room = |number: &u64| {
             let member = self.links[number].member;
-            self.connecting.values().filter(|of| **of == member).count() < CONNECTS_PER_MEMBER
+            self.connecting
+                .values()
+                .filter(|connecting| **connecting == member)
+                .count()
+                < CONNECTS_PER_MEMBER
         };
         let number = self
             .waiting
@@ -208,7 +212,7 @@ impl Forwarding {
         if let Some(link) = self
             .by_slot
             .get(&slot)
-            .and_then(|of| self.links.get_mut(of))
+            .and_then(|number| self.links.get_mut(number))
         {
             link.sent(count);
         }

@@ -18,7 +18,7 @@ struct Scale {
 impl Scale {
     fn new() -> Self {
         let mut process = Process::new(2, 2);
-        let clients = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+        let clients = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
         let now = process.shards[0].env.now();
         let mut scale = Self {
             process,

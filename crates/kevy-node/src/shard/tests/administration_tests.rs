@@ -26,7 +26,7 @@ fn key_of(process: &Process, shard: u16) -> String {
 fn the_slow_log_has_each_request_once_wherever_it_ran() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 31);
-        let client = process.connect(shards - 1, 0, Door::Main);
+        let client = process.connect(shards - 1, 0, ConnectionKind::Main);
         let request = "CONFIG SET slowlog-log-slower-than 0";
         assert_eq!(process.ask(client, request), "+OK\r\n");
         assert_eq!(process.ask(client, "SLOWLOG RESET"), "+OK\r\n");
@@ -60,7 +60,7 @@ fn the_slow_log_has_each_request_once_wherever_it_ran() {
 fn exec_is_not_logged_but_what_it_runs_is() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 32);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         process.ask(client, "CONFIG SET slowlog-log-slower-than 0");
         process.ask(client, "SLOWLOG RESET");
         process.ask(client, "MULTI");
@@ -83,8 +83,8 @@ fn exec_is_not_logged_but_what_it_runs_is() {
 fn a_request_that_was_blocked_is_logged_when_it_is_served() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 33);
-        let client = process.connect(0, 0, Door::Main);
-        let waiter = process.connect(shards - 1, 1, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
+        let waiter = process.connect(shards - 1, 1, ConnectionKind::Main);
         for shard in 0..shards {
             let key = key_of(&process, shard);
             process.ask(client, "CONFIG SET slowlog-log-slower-than 0");
@@ -102,7 +102,7 @@ fn a_request_that_was_blocked_is_logged_when_it_is_served() {
 #[test]
 fn slowlog_and_latency_errors_match_redis() {
     let mut process = Process::new(2, 33);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let get =
         "-ERR unknown subcommand or wrong number of arguments for 'GET'. Try SLOWLOG HELP.\r\n";
     let count = "-ERR count should be greater than or equal to -1\r\n";
@@ -156,7 +156,7 @@ fn slowlog_and_latency_errors_match_redis() {
 #[test]
 fn key_introspection_reaches_the_owning_shard() {
     let mut process = Process::new(3, 34);
-    let client = process.connect(1, 0, Door::Main);
+    let client = process.connect(1, 0, ConnectionKind::Main);
     assert_eq!(process.ask(client, "DEBUG POPULATE 50 pre 20"), "+OK\r\n");
     assert_eq!(process.ask(client, "DBSIZE"), ":50\r\n");
     for number in 0..50 {
@@ -176,7 +176,7 @@ fn key_introspection_reaches_the_owning_shard() {
 fn commands_and_their_errors_are_counted() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 35);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         for request in [
             "SET text x",
             "INCR text",
@@ -235,7 +235,7 @@ fn commands_and_their_errors_are_counted() {
 fn settings_of_encodings_and_sizes_reach_every_shard() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 36);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         for (request, reply) in [
             ("CONFIG SET hash-max-ziplist-entries 2", "+OK\r\n"),
             (

@@ -39,7 +39,7 @@ impl Process {
     pub(super) fn batches(&self) -> u64 {
         self.shards
             .iter()
-            .map(|of| of.metrics.read_stats().batches)
+            .map(|shard| shard.metrics.read_stats().batches)
             .sum()
     }
 }
@@ -47,7 +47,7 @@ impl Process {
 /// Two shards, two clients of the first, and a key of each.
 fn two_shards() -> (Process, [Client; 2], [String; 2]) {
     let mut process = Process::new(2, 0);
-    let clients = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    let clients = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
     (process, clients, [0, 1].map(|shard| key_on("k", shard, 2)))
 }
 
@@ -84,7 +84,7 @@ fn batched_requests_give_the_same_replies_and_statistics_as_a_single_shard() {
         lines.extend(["INFO commandstats errorstats", "DEBUG DIGEST"].map(String::from));
         let [one, several] = [1, 2 + seed as u16 % 3].map(|shards| {
             let mut process = Process::new(shards, seed);
-            let client = process.connect(0, 0, Door::Main);
+            let client = process.connect(0, 0, ConnectionKind::Main);
             let replies: String = lines
                 .chunks(25)
                 .map(|lines| process.pipeline(client, lines))
@@ -133,13 +133,13 @@ fn a_multi_key_command_sees_the_batches_queued_before_it() {
 #[test]
 fn a_held_store_delays_only_the_clients_that_need_it() {
     let (mut process, [client, other], [near, far]) = two_shards();
-    let third = process.connect(0, 2, Door::Main);
+    let third = process.connect(0, 2, ConnectionKind::Main);
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     process.send(client, &encode(&[format!("INCR {far}")]));
     process.send(third, &encode(&[format!("MSETNX {near} x {far} x")]));
     process.send(other, &encode(&[format!("INCR {near}")]));
     assert_eq!(
-        [client, third, other].map(|of| process.output_of(of)),
+        [client, third, other].map(|client| process.output_of(client)),
         ["", "", ":1\r\n"]
     );
     process.shards[1].stores.release();
@@ -148,7 +148,7 @@ fn a_held_store_delays_only_the_clients_that_need_it() {
     process.shards[0].handle_time(later);
     process.settle();
     assert_eq!(
-        [client, third].map(|of| process.take(of)),
+        [client, third].map(|client| process.take(client)),
         [":1\r\n", ":0\r\n"]
     );
 }
@@ -158,7 +158,7 @@ fn a_full_queue_loses_no_request() {
     let (mut process, [client, _], [_, far]) = two_shards();
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     for slot in 2..1502 {
-        let sender = process.connect(0, slot, Door::Main);
+        let sender = process.connect(0, slot, ConnectionKind::Main);
         process.send(sender, &encode(&[format!("INCR {far}")]));
     }
     assert_eq!(process.batches(), 1024);
@@ -196,7 +196,10 @@ fn a_blocked_client_is_served_between_the_units_of_a_pipeline() {
 #[test]
 fn an_element_that_a_waiter_moves_goes_to_the_next_waiter_first() {
     let (mut process, [client, mover], [near, far]) = two_shards();
-    let (waiter, target) = (process.connect(0, 2, Door::Main), key_on("target", 1, 2));
+    let (waiter, target) = (
+        process.connect(0, 2, ConnectionKind::Main),
+        key_on("target", 1, 2),
+    );
     process.ask(mover, &format!("BRPOPLPUSH {far} {target} 0"));
     process.ask(waiter, &format!("BLPOP {near} {target} 0"));
     let mut lines = vec![format!("LLEN {target}"); 20];
@@ -308,7 +311,7 @@ fn requests_are_still_batched_at_maxmemory() {
 /// A client of shard 1 has sent 20 unconfined scripts, which are on their way to shard 0. The other client is of shard 1 too.
 fn delegating(script: &str) -> (Process, [Client; 2]) {
     let mut process = Process::new(2, 0);
-    let clients = [0, 1].map(|slot| process.connect(1, slot, Door::Main));
+    let clients = [0, 1].map(|slot| process.connect(1, slot, ConnectionKind::Main));
     process.ask(clients[1], "CONFIG SET maxmemory 4mb");
     process.shards[1].note_contended_script();
     let lines: Vec<_> = (0..20).map(|n| format!("EVAL {script} 0 key{n}")).collect();
@@ -366,7 +369,7 @@ fn a_delegated_script_inherits_nothing_from_the_last_client_of_shard_0() {
     process.shards[0].set_startup(startup);
     let [near, far] = [0, 1].map(|shard| key_on("k", shard, 2));
     process.send(other, &encode(&[format!("MSET {near} 1 {far} 1")]));
-    let local = process.connect(0, 0, Door::Shard(ShardId(0)));
+    let local = process.connect(0, 0, ConnectionKind::Shard(ShardId(0)));
     process.send(local, &encode(&["DBSIZE".into()]));
     process.settle();
     assert_eq!(process.take(local), ":1\r\n");
@@ -416,12 +419,12 @@ fn a_client_that_is_blocked_in_another_database_is_served_right_after_a_script()
         let alone = vec![eval.clone()];
         let transaction = vec!["MULTI".into(), eval.clone(), "EXEC".into()];
         let batch = [vec![format!("LLEN {other}"); 20], vec![eval]].concat();
-        for (shard, mut lines) in [0, 1]
-            .into_iter()
-            .flat_map(|shard| [&alone, &transaction, &batch].map(|of| (shard, of.clone())))
-        {
+        for (shard, mut lines) in [0, 1].into_iter().flat_map(|shard| {
+            [&alone, &transaction, &batch].map(|requests| (shard, requests.clone()))
+        }) {
             let mut process = Process::new(2, 0);
-            let [client, waiter] = [0, 1].map(|slot| process.connect(shard, slot, Door::Main));
+            let [client, waiter] =
+                [0, 1].map(|slot| process.connect(shard, slot, ConnectionKind::Main));
             process.ask(client, &format!("RPUSH {source} job"));
             process.ask(waiter, &format!("SELECT 1\r\n{wait}"));
             lines.extend(["SELECT 1".into(), format!("LPOP {awaited}")]);
@@ -435,7 +438,7 @@ fn a_client_that_is_blocked_in_another_database_is_served_right_after_a_script()
 #[test]
 fn publishers_wait_until_the_subscribers_shard_has_ended_its_turn() {
     let (mut process, [publisher, _], _) = two_shards();
-    let subscriber = process.connect(1, 0, Door::Main);
+    let subscriber = process.connect(1, 0, ConnectionKind::Main);
     process.ask(subscriber, "SUBSCRIBE c");
     let request = encode(&[format!("PUBLISH c {}", "x".repeat(100_000))]);
     for _ in 0..11 {

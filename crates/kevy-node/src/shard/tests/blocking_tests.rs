@@ -57,8 +57,8 @@ fn everywhere(seed: u64, test: impl Fn(&mut Process, Client, Client, u16, u16)) 
         for home in 0..shards {
             for owner in 0..shards {
                 let mut process = Process::new(shards, seed);
-                let waiter = process.connect(home, 0, Door::Main);
-                let other = process.connect((home + 1) % shards, 9, Door::Main);
+                let waiter = process.connect(home, 0, ConnectionKind::Main);
+                let other = process.connect((home + 1) % shards, 9, ConnectionKind::Main);
                 test(&mut process, waiter, other, owner, shards);
             }
         }
@@ -230,13 +230,13 @@ fn blocked_clients_are_served_in_arrival_order() {
         let mut process = Process::new(shards, seed);
         let k = key_on("k", seed as u16 % shards, shards);
         let waiters: Vec<Client> = (0..6)
-            .map(|index| process.connect(index % shards, u32::from(index), Door::Main))
+            .map(|index| process.connect(index % shards, u32::from(index), ConnectionKind::Main))
             .collect();
         for waiter in &waiters {
             assert_eq!(process.ask(*waiter, &format!("BLPOP {k} 0")), "");
         }
-        let pusher = process.connect(0, 20, Door::Main);
-        let thief = process.connect(shards - 1, 21, Door::Main);
+        let pusher = process.connect(0, 20, ConnectionKind::Main);
+        let thief = process.connect(shards - 1, 21, ConnectionKind::Main);
         // Nobody who comes later overtakes those that wait.
         process.send(
             pusher,
@@ -320,7 +320,7 @@ fn a_list_move_wakes_clients_blocked_on_its_destination() {
             .map(|n| key_on(&format!("k{n}-"), (owner + n) % shards, shards))
             .collect();
         let clients: Vec<Client> = (0..3)
-            .map(|n| process.connect(n % shards, 20 + u32::from(n), Door::Main))
+            .map(|n| process.connect(n % shards, 20 + u32::from(n), ConnectionKind::Main))
             .collect();
         for (n, client) in clients.iter().enumerate() {
             process.ask(
@@ -344,7 +344,7 @@ fn a_blocked_move_to_a_wrong_type_fails_and_the_next_client_is_served() {
     everywhere(49, |process, first, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let d = key_on("d", (owner + 1) % shards, shards);
-        let second = process.connect(0, 30, Door::Main);
+        let second = process.connect(0, 30, ConnectionKind::Main);
         process.ask(other, &format!("SET {d} x"));
         process.ask(first, &format!("BLMOVE {k} {d} LEFT RIGHT 0"));
         process.ask(second, &format!("BLPOP {k} 0"));
@@ -359,7 +359,7 @@ fn a_blocked_move_to_a_wrong_type_fails_and_the_next_client_is_served() {
 fn every_reader_of_a_stream_gets_an_entry_and_only_one_consumer_does() {
     everywhere(50, |process, first, other, owner, shards| {
         let k = key_on("k", owner, shards);
-        let second = process.connect(0, 30, Door::Main);
+        let second = process.connect(0, 30, ConnectionKind::Main);
         process.ask(other, &format!("XGROUP CREATE {k} g $ MKSTREAM"));
         for client in [first, second] {
             assert_eq!(
@@ -414,8 +414,8 @@ fn a_disconnected_blocked_client_pops_nothing() {
         .iter()
         .enumerate()
         {
-            let killed = process.connect(client.0, 40 + slot as u32, Door::Main);
-            let gone = process.connect(client.0, 50 + slot as u32, Door::Main);
+            let killed = process.connect(client.0, 40 + slot as u32, ConnectionKind::Main);
+            let gone = process.connect(client.0, 50 + slot as u32, ConnectionKind::Main);
             process.ask(killed, request);
             process.ask(gone, request);
             let id = process.shards[usize::from(killed.0)]
@@ -489,7 +489,7 @@ fn client_unblock_ends_a_wait_with_a_timeout_or_an_error() {
 #[test]
 fn a_shutdown_does_not_wait_for_blocked_clients() {
     let mut process = Process::new(2, 53);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let k = key_on("k", 1, 2);
     process.ask(client, &format!("BLPOP {k} 0"));
     process.shards[0].handle_shutdown();

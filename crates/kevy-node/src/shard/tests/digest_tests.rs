@@ -4,7 +4,7 @@ use super::*;
 
 fn answers(shards: u16, seed: u64, requests: &[&str]) -> Vec<String> {
     let mut process = Process::new(shards, seed);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let fill = "DEBUG POPULATE 300\r\nRPUSH list a b c\r\nSADD set a b c\r\nHSET hash a 1 b 2\r\nZADD zset 1 a 2 b\r\n\
                 XADD stream 1-1 a b\r\nPEXPIREAT list 99999999999999";
     process.ask(client, fill);

@@ -11,7 +11,8 @@ fn a_read_does_not_show_a_write_before_it_is_logged() {
     for (read, reply) in [("GET a", "$1\r\n1\r\n"), ("EXISTS a b", ":1\r\n")] {
         for (shards, fsync) in [(1, AppendFsync::Always), (2, AppendFsync::Everysec)] {
             let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 2);
-            let [writer, reader] = [0, 1].map(|slot| durable.process.connect(0, slot, Door::Main));
+            let [writer, reader] =
+                [0, 1].map(|slot| durable.process.connect(0, slot, ConnectionKind::Main));
             // Only requests in arrays are decoded ahead.
             let words = read.split(' ');
             let array = words
@@ -31,7 +32,7 @@ fn a_read_does_not_show_a_write_before_it_is_logged() {
 fn every_shard_sleeps_once_its_writes_are_durable() {
     for fsync in [AppendFsync::Always, AppendFsync::Everysec, AppendFsync::No] {
         let mut durable = Durable::start(3, fsync, MemoryDisk::default(), 2);
-        let client = durable.process.connect(2, 0, Door::Main);
+        let client = durable.process.connect(2, 0, ConnectionKind::Main);
         // The first write is synced at once, and the second a second later.
         for _ in 0..2 {
             durable.process.ask(client, "SET a 1");

@@ -27,7 +27,7 @@ const SORTS: &[&str] = &[
 
 fn answers(shards: u16, seed: u64) -> Vec<String> {
     let mut process = Process::new(shards, seed);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let mut replies = Vec::new();
     for request in SETUP.iter().chain(SORTS) {
         replies.push(process.ask(client, request));
@@ -48,8 +48,8 @@ fn sort_patterns_read_keys_of_all_shards() {
 #[test]
 fn sort_store_to_a_watched_key_aborts_exec() {
     let mut process = Process::new(4, 9);
-    let client = process.connect(0, 0, Door::Main);
-    let other = process.connect(1, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
+    let other = process.connect(1, 0, ConnectionKind::Main);
     process.ask(
         client,
         "RPUSH list 1 2\r\nMSET w1 2 w2 1\r\nWATCH stored w1",
@@ -71,8 +71,8 @@ fn sort_reads_all_weights_atomically() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..40 {
         let mut process = Process::new(4, seed);
-        let client = process.connect(0, 0, Door::Main);
-        let other = process.connect(2, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
+        let other = process.connect(2, 0, ConnectionKind::Main);
         process.ask(client, "RPUSH list a b\r\nMSET wa 1 wb 2");
         // Each `MSET` changes both weights at once, and `SORT` is sent before, between or after them.
         let mut requests = vec![
@@ -96,7 +96,7 @@ fn sort_reads_all_weights_atomically() {
 #[test]
 fn sort_is_refused_when_out_of_memory() {
     let mut process = Process::new(3, 11);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     process.ask(client, "RPUSH list 1 2\r\nCONFIG SET maxmemory 1");
     let reply = process.ask(client, "SORT list BY w* STORE stored");
     assert!(reply.starts_with("-OOM "), "{reply}");
@@ -107,7 +107,7 @@ fn sort_is_refused_when_out_of_memory() {
 fn sort_on_a_shard_port_redirects_by_the_sorted_key_and_not_by_its_patterns() {
     let mut process = Process::new(2, 13);
     let (here, there) = (key_on("l", 0, 2), key_on("l", 1, 2));
-    let client = process.connect(0, 0, Door::Shard(ShardId(0)));
+    let client = process.connect(0, 0, ConnectionKind::Shard(ShardId(0)));
     let weight = format!("w{}", key_on("", 1, 2));
     let reply = process.ask(
         client,

@@ -33,7 +33,8 @@ fn everywhere(test: impl Fn(&mut Process, Client, Client, Client, u16)) {
             for owner in 0..shards {
                 let mut process = Process::new(shards, seed * 10 + u64::from(owner));
                 let home = |n: u64| (u64::from(owner) + n + seed) as u16 % shards;
-                let clients = [0, 1, 2].map(|n| process.connect(home(n), n as u32, Door::Main));
+                let clients =
+                    [0, 1, 2].map(|n| process.connect(home(n), n as u32, ConnectionKind::Main));
                 let [pusher, first, second] = clients;
                 test(&mut process, pusher, first, second, owner);
                 process.settle();

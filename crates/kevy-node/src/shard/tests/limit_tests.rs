@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn writes_do_not_outrun_active_expiry() {
     let mut process = Process::new(2, 12);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     for turn in 0..30 {
         let mut writes = String::new();
         for n in 0..10 * EXPIRED_PER_TURN {
@@ -37,7 +37,7 @@ fn writes_do_not_outrun_active_expiry() {
 fn a_pipeline_stops_at_the_output_limit() {
     for seed in [0, 1] {
         let mut process = Process::new(2, seed);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let key = key_on("k", 1, 2);
         process.ask(client, &format!("SETRANGE {key} 2000000 x"));
         process.ask(
@@ -53,7 +53,7 @@ fn a_pipeline_stops_at_the_output_limit() {
 #[test]
 fn a_client_that_does_not_read_is_closed_at_the_limit() {
     let mut process = Process::new(1, 10);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     process.ask(
         client,
         "CONFIG SET client-output-buffer-limit \"normal 20000 0 0\"",

@@ -51,7 +51,7 @@ fn start() -> Durable {
     );
     durable.run();
     for (shard, slot) in [WIDE, BYSTANDER] {
-        durable.process.connect(shard, slot.0, Door::Main);
+        durable.process.connect(shard, slot.0, ConnectionKind::Main);
     }
     let push = format!("RPUSH {} {}", key_on("large", 2, 3), "x".repeat(1000));
     durable.ask(WIDE, &vec![push; 300].join("\r\n"));
@@ -89,7 +89,7 @@ fn assert_batches_resume(mut durable: Durable) {
 fn a_pipeline_behind_a_running_slow_command_holds_up_no_other_client() {
     for request in slow_requests() {
         let mut durable = start();
-        let (_, slot) = durable.process.connect(2, 0, Door::Main);
+        let (_, slot) = durable.process.connect(2, 0, ConnectionKind::Main);
         let mut owner = durable.process.shards.pop().unwrap();
         BEFORE.set(Some(durable));
         // The clock is read between a quick request and one that is timed alone.
@@ -104,7 +104,7 @@ fn a_pipeline_behind_a_running_slow_command_holds_up_no_other_client() {
 fn a_pipeline_behind_a_queued_slow_command_holds_up_no_other_client() {
     for request in slow_requests() {
         let mut durable = start();
-        let client = durable.process.connect(0, 2, Door::Main);
+        let client = durable.process.connect(0, 2, ConnectionKind::Main);
         durable.process.send(client, &encode(&[request]));
         let mut owner = durable.process.shards.pop().unwrap();
         assert!(owner.has_own_parts() && owner.stores.try_latch(SLOW));

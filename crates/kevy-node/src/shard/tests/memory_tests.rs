@@ -68,7 +68,10 @@ pub(super) fn field(process: &mut Process, client: Client, name: &str) -> u64 {
 fn info_counts_values_until_the_host_has_freed_them() {
     for shards in [1, 3] {
         let mut process = Process::new(shards, 2);
-        let (host, client) = (record(&mut process), process.connect(0, 0, Door::Main));
+        let (host, client) = (
+            record(&mut process),
+            process.connect(0, 0, ConnectionKind::Main),
+        );
         let counts = |process: &mut Process| {
             ["lazyfree_pending_objects", "lazyfreed_objects"]
                 .map(|name| field(process, client, name))
@@ -93,7 +96,10 @@ fn info_counts_values_until_the_host_has_freed_them() {
 #[test]
 fn a_fragmented_heap_is_compacted_unless_activedefrag_is_off() {
     let mut process = Process::new(1, 2);
-    let (host, client) = (record(&mut process), process.connect(0, 0, Door::Main));
+    let (host, client) = (
+        record(&mut process),
+        process.connect(0, 0, ConnectionKind::Main),
+    );
     process.ask(client, "DEBUG POPULATE 5000");
     let (mut now, before) = (Now::default(), process.ask(client, "DEBUG DIGEST"));
     let mut turn = |process: &mut Process| {
@@ -117,7 +123,7 @@ fn a_fragmented_heap_is_compacted_unless_activedefrag_is_off() {
 #[test]
 fn tracked_keys_count_towards_maxmemory() {
     let mut process = Process::new(2, 2);
-    let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    let [client, reader] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
     process.ask(
         client,
         "CONFIG SET maxmemory 500000 maxmemory-policy allkeys-lru\r\nDEBUG POPULATE 400 key 1000",
@@ -152,7 +158,7 @@ fn under_an_lrm_policy_only_changes_end_the_idle_time_of_a_key() {
         ("EVAL \"return redis.call('SET', 'a', 1)\" 1 a", "a", true),
     ] {
         let mut process = Process::new(2, 2);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         process.ask(
             client,
             "CONFIG SET maxmemory-policy allkeys-lrm\r\nSET a v\r\nSADD b member",
@@ -176,7 +182,7 @@ fn under_an_lrm_policy_only_changes_end_the_idle_time_of_a_key() {
 #[test]
 fn eviction_keeps_used_memory_at_the_limit() {
     let mut process = Process::new(2, 2);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     process.ask(client, "DEBUG POPULATE 1000 key 1000");
     process.ask(
         client,
@@ -197,7 +203,7 @@ fn eviction_keeps_used_memory_at_the_limit() {
 fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let host = record(&mut durable.process);
-    let client = durable.process.connect(0, 0, Door::Main);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
     let is_suspended = |durable: &mut Durable| {
         host.is_suspended.set(false);
         (0..2).for_each(|_| durable.turn());
@@ -220,7 +226,7 @@ fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
 #[test]
 fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
-    let client = durable.process.connect(0, 0, Door::Main);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
     durable.ask(
         client,
         "CONFIG SET maxmemory 1gb\r\nDEBUG POPULATE 800 key 10000",
@@ -252,7 +258,7 @@ fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
 #[test]
 fn a_long_value_is_recovered_from_a_frame_of_its_own() {
     let mut durable = Durable::start(2, AppendFsync::Always, MemoryDisk::default(), 2);
-    let client = durable.process.connect(0, 0, Door::Main);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
     let value = "v".repeat(70_000);
     let set = |key| format!("*3\r\n$3\r\nSET\r\n$1\r\n{key}\r\n$70000\r\n{value}\r\n");
     let requests = format!(
@@ -277,7 +283,7 @@ fn a_rename_within_a_shard_logs_no_value_and_notifies_for_both_keys() {
     let (settings, disk) = (Settings::default(), MemoryDisk::default());
     let mut durable = Durable::start_with(settings, 2, AppendFsync::Always, disk, 2);
     let [client, watcher, waiter] =
-        [0, 1, 2].map(|slot| durable.process.connect(0, slot, Door::Main));
+        [0, 1, 2].map(|slot| durable.process.connect(0, slot, ConnectionKind::Main));
     // `b` and `c` belong to the first shard.
     durable.ask(client, &format!("{}\r\nRPUSH {{a}}1 x", large_set("b")));
     durable.ask(watcher, "WATCH c");

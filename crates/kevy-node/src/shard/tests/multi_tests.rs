@@ -25,7 +25,7 @@ impl Process {
 fn transaction_replies_match_redis() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 21);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
         for (request, reply) in [
             ("MULTI\r\nMULTI\r\nPING\r\nEXEC", "+OK\r\n-ERR MULTI calls can not be nested\r\n+QUEUED\r\n*1\r\n+PONG\r\n".to_owned()),
@@ -64,7 +64,7 @@ fn transaction_replies_match_redis() {
 fn a_pipelined_exec_runs_its_commands_in_order_on_all_shards() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 22);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let on = |prefix: &str, shard: u16| key_on(prefix, shard % shards, shards);
         let [a, b, c] = [on("a", 0), on("b", 1), on("c", 2)];
         let reply = process.ask(
@@ -98,8 +98,8 @@ fn a_pipelined_exec_runs_its_commands_in_order_on_all_shards() {
 #[test]
 fn messages_are_published_and_subscribed_to_within_exec() {
     let mut process = Process::new(2, 29);
-    let client = process.connect(0, 0, Door::Main);
-    let listener = process.connect(1, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
+    let listener = process.connect(1, 0, ConnectionKind::Main);
     process.ask(listener, "SUBSCRIBE news");
     let b = key_on("b", 1, 2);
     let reply = process.ask(
@@ -120,7 +120,7 @@ fn messages_are_published_and_subscribed_to_within_exec() {
 #[test]
 fn hello_within_exec_changes_the_protocol_of_later_replies() {
     let mut process = Process::new(2, 23);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let b = key_on("b", 1, 2);
     let reply = process.ask(client, &format!("MULTI\r\nHELLO 3\r\nGET {b}\r\nEXEC"));
     assert!(reply.ends_with("*0\r\n_\r\n"), "{reply}");
@@ -129,12 +129,12 @@ fn hello_within_exec_changes_the_protocol_of_later_replies() {
 #[test]
 fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
     let mut process = Process::new(2, 24);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let filler = "x".repeat(10_000);
     process.ask(client, &format!("SET {b} {filler}"));
     let mut reply = process.ask(client, &format!("MULTI\r\nSET {a} 1\r\nSET {b} 1"));
-    let operator = process.connect(0, 1, Door::Main);
+    let operator = process.connect(0, 1, ConnectionKind::Main);
     process.ask(operator, "CONFIG SET maxmemory 8000");
     reply += &process.ask(client, "EXEC");
     assert_eq!(
@@ -143,7 +143,7 @@ fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
          memory > 'maxmemory'.\r\n"
     );
     assert_eq!(process.ask(client, &format!("EXISTS {a}")), ":0\r\n");
-    let other = process.connect(1, 0, Door::Main);
+    let other = process.connect(1, 0, ConnectionKind::Main);
     let reply = process.ask(other, "MULTI\r\nGET k\r\nEXEC");
     assert_eq!(
         reply,
@@ -163,7 +163,7 @@ fn nobody_sees_half_of_an_exec() {
             .flat_map(|shard| ["k", "l"].map(|prefix| key_on(prefix, shard, shards)))
             .collect();
         let clients: Vec<Client> = (0..6)
-            .map(|n| process.connect(n as u16 % shards, n, Door::Main))
+            .map(|n| process.connect(n as u16 % shards, n, ConnectionKind::Main))
             .collect();
         let all = accounts.join(" ");
         process.ask(clients[0], &format!("MSET {} 100", accounts.join(" 100 ")));
@@ -212,7 +212,8 @@ fn one_of_two_optimistic_writers_wins() {
         let shards = 1 + (seed % 3) as u16;
         let mut process = Process::new(shards, seed);
         let [a, b] = [key_on("a", 0, shards), key_on("b", shards - 1, shards)];
-        let clients = [0, 1].map(|n| process.connect(n % shards, u32::from(n), Door::Main));
+        let clients =
+            [0, 1].map(|n| process.connect(n % shards, u32::from(n), ConnectionKind::Main));
         for client in clients {
             assert_eq!(process.ask(client, &format!("WATCH {a} {b}")), "+OK\r\n");
         }
@@ -246,7 +247,7 @@ fn clients_that_watch_each_others_writes_do_not_both_commit() {
     for seed in 0..200 {
         let mut process = Process::new(3, seed);
         let [a, b] = [key_on("a", 1, 3), key_on("b", 2, 3)];
-        let clients = [0, 1].map(|n| process.connect(n, 0, Door::Main));
+        let clients = [0, 1].map(|n| process.connect(n, 0, ConnectionKind::Main));
         for (client, watched) in clients.into_iter().zip([&a, &b]) {
             assert_eq!(process.ask(client, &format!("WATCH {watched}")), "+OK\r\n");
         }
@@ -267,8 +268,8 @@ fn clients_that_watch_each_others_writes_do_not_both_commit() {
 #[test]
 fn every_change_of_a_watched_key_aborts_exec_and_nothing_else_does() {
     let mut process = Process::new(2, 25);
-    let client = process.connect(0, 0, Door::Main);
-    let other = process.connect(1, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
+    let other = process.connect(1, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     for (change, hit) in [
         (format!("SET {b} 1"), true),
@@ -311,7 +312,7 @@ fn expiry_of_a_watched_key_aborts_exec() {
     for (when, expected) in [("before", "*0\r\n"), ("after", "*-1\r\n")] {
         for shard in 0..2 {
             let mut process = Process::new(2, 26);
-            let client = process.connect(0, 0, Door::Main);
+            let client = process.connect(0, 0, ConnectionKind::Main);
             let key = key_on("k", shard, 2);
             process.ask(client, "DEBUG SET-ACTIVE-EXPIRE 0");
             process.ask(client, &format!("SET {key} 1\r\nPEXPIREAT {key} 1000"));
@@ -339,7 +340,7 @@ fn expiry_of_a_watched_key_aborts_exec() {
 #[test]
 fn exec_sees_a_change_of_any_watched_key_and_fails_after_a_refused_watch() {
     let mut process = Process::new(2, 27);
-    let [client, other] = [0, 1].map(|slot| process.connect(0, slot, Door::Main));
+    let [client, other] = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
     let keys: Vec<_> = (0..9000).map(|n| format!("k{n}")).collect();
     let watch = format!("WATCH {}", keys.join(" "));
     let exec = |process: &mut Process| {
@@ -371,9 +372,9 @@ fn what_is_queued_counts_towards_the_query_buffer_limit() {
         .settings_mut()
         .server
         .client_query_buffer_limit = 10_000;
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     process.ask(client, "MULTI");
-    let tainted = process.connect(0, 1, Door::Main);
+    let tainted = process.connect(0, 1, ConnectionKind::Main);
     process.ask(tainted, "MULTI\r\nFOO");
     for _ in 0..8 {
         let request = format!("SET k {}", "x".repeat(1000));
@@ -394,7 +395,7 @@ fn a_disconnect_at_any_point_of_a_transaction_leaves_no_state() {
     for seed in 0..200 {
         let mut process = Process::new(3, seed);
         let [a, b, c] = [key_on("a", 0, 3), key_on("b", 1, 3), key_on("c", 2, 3)];
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let request = format!(
             "WATCH {a} {b}\r\nMULTI\r\nSET {a} 1\r\nRENAME {a} {b}\r\nDBSIZE\r\nCLIENT LIST\r\nPING\r\nSET {c} 1\r\nEXEC\r\n\
              WATCH {c}\r\n"
@@ -405,7 +406,7 @@ fn a_disconnect_at_any_point_of_a_transaction_leaves_no_state() {
         }
         process.shards[0].handle_disconnected(client.1);
         process.shards[0].handle_disconnected(client.1);
-        let other = process.connect(0, 1, Door::Main);
+        let other = process.connect(0, 1, ConnectionKind::Main);
         process.settle();
         process.received.clear();
         let all = process.ask(other, &format!("MGET {b} {c}"));
@@ -421,7 +422,7 @@ fn a_disconnect_at_any_point_of_a_transaction_leaves_no_state() {
 #[test]
 fn subcommands_named_like_transaction_commands_are_queued() {
     let mut process = Process::new(2, 77);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let queued = process.ask(client, "MULTI\r\nSLOWLOG RESET\r\nLATENCY RESET\r\nEXEC");
     assert_eq!(queued, "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0\r\n");
     process.assert_nothing_is_left();
@@ -431,7 +432,7 @@ fn subcommands_named_like_transaction_commands_are_queued() {
 fn a_change_of_encoding_does_not_trigger_a_watch() {
     for shards in [1, 3] {
         let mut process = Process::new(shards, 5);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let watch =
             "SET k 12\r\nWATCH k\r\nSETBIT k 2 1\r\nOBJECT ENCODING k\r\nMULTI\r\nPING\r\nEXEC";
         let replies = "+OK\r\n+OK\r\n:1\r\n$3\r\nraw\r\n+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n";
@@ -446,7 +447,7 @@ fn a_change_of_encoding_does_not_trigger_a_watch() {
 #[test]
 fn administrative_commands_within_exec_take_effect_in_order() {
     let mut process = Process::new(3, 2);
-    let client = process.connect(1, 0, Door::Main);
+    let client = process.connect(1, 0, ConnectionKind::Main);
     let replies = process.ask(client, "MULTI\r\nDEBUG POPULATE 100\r\nCONFIG RESETSTAT\r\nGET key:1\r\nINFO keyspace\r\nFLUSHALL\r\nEXEC");
     assert!(replies.contains("db0:keys=100,"), "{replies}");
     assert_eq!(process.ask(client, "DBSIZE"), ":0\r\n");

@@ -37,8 +37,9 @@ fn blocking_consumers_get_every_pushed_element_exactly_once() {
         let mut process = contended(shards, 1000 + seed);
         let key = |n: u16| key_on(&format!("q{n}-"), n % shards, shards);
         let keys: Vec<String> = (0..4).map(key).collect();
-        let connect =
-            |process: &mut Process, n: u32| process.connect(n as u16 % shards, n, Door::Main);
+        let connect = |process: &mut Process, n: u32| {
+            process.connect(n as u16 % shards, n, ConnectionKind::Main)
+        };
         let producers: Vec<Client> = (0..2).map(|n| connect(&mut process, n)).collect();
         let mut consumers: Vec<Client> = (2..8).map(|n| connect(&mut process, n)).collect();
         let mut next_slot = 8;

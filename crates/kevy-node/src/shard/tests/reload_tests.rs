@@ -150,8 +150,8 @@ fn each(test: impl Fn(u16, AppendFsync)) {
 fn a_reload_restores_the_same_data() {
     each(|shards, fsync| {
         let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 1);
-        let client = durable.process.connect(0, 0, Door::Main);
-        let other = durable.process.connect(shards - 1, 1, Door::Main);
+        let client = durable.process.connect(0, 0, ConnectionKind::Main);
+        let other = durable.process.connect(shards - 1, 1, ConnectionKind::Main);
         let replies = durable.ask(client, FILL);
         assert!(!replies.contains("\r\n-"), "{replies}");
         let digest = durable.ask(client, "DEBUG DIGEST");
@@ -178,7 +178,7 @@ fn a_reload_restores_the_same_data() {
         }
         let disk = durable.disk;
         let mut durable = Durable::start(shards, fsync, disk, 2);
-        let client = durable.process.connect(0, 0, Door::Main);
+        let client = durable.process.connect(0, 0, ConnectionKind::Main);
         assert_eq!(durable.ask(client, "DEBUG DIGEST"), digest);
     });
 }
@@ -186,7 +186,7 @@ fn a_reload_restores_the_same_data() {
 #[test]
 fn a_failed_reload_changes_nothing() {
     let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 1);
-    let client = durable.process.connect(0, 0, Door::Main);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
     durable.ask(client, FILL);
     let digest = durable.ask(client, "DEBUG DIGEST");
     let whole = durable.disk.clone();
@@ -214,7 +214,7 @@ fn a_failed_reload_changes_nothing() {
 #[test]
 fn a_reload_is_refused_where_it_is_unsupported() {
     let mut process = Process::new(2, 1);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let refused = process.ask(client, "DEBUG RELOAD");
     assert!(refused.contains("in memory only"), "{refused}");
     let refused = process.ask(client, "MULTI\r\nDEBUG RELOAD\r\nDISCARD");

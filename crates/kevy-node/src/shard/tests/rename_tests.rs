@@ -12,7 +12,7 @@ const TURN_BYTES: usize = 100_000;
 /// Two shards, a large hash at `a` and a string at `b`, which belongs to the other shard.
 fn start_without_readers() -> (Durable, [Client; 2]) {
     let mut durable = Durable::start(2, AppendFsync::Everysec, MemoryDisk::default(), 2);
-    let clients = [0, 1].map(|shard| durable.process.connect(shard, 0, Door::Main));
+    let clients = [0, 1].map(|shard| durable.process.connect(shard, 0, ConnectionKind::Main));
     for first in (0..FIELDS).step_by(1000) {
         let add = |line, n| format!("{line} field{n:05} value:1");
         let line = (first..first + 1000).fold("HSET a".to_owned(), add);
@@ -61,7 +61,7 @@ fn await_reply(
 /// The types of both keys, the number of keys, and the digest of all, after a restart on these files.
 fn recovered(disk: &MemoryDisk) -> String {
     let mut durable = Durable::start(2, AppendFsync::Everysec, disk.clone(), 4);
-    let client = durable.process.connect(0, 0, Door::Main);
+    let client = durable.process.connect(0, 0, ConnectionKind::Main);
     contents(&mut durable, client)
 }
 

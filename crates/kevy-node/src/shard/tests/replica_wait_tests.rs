@@ -14,7 +14,9 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
         let disk = MemoryDisk::default();
         let mut primary = Durable::start_with(settings, shards, AppendFsync::Everysec, disk, 1);
         for (slot, wait) in [(0, "WAIT 1 0"), (1, "WAITAOF 0 1 0")] {
-            let client = primary.process.connect(shards - 1, slot, Door::Main);
+            let client = primary
+                .process
+                .connect(shards - 1, slot, ConnectionKind::Main);
             assert_eq!(primary.ask(client, "SET key value"), "+OK\r\n");
             assert_eq!(primary.ask(client, wait), "", "there is no replica");
             let waits = |shard: &Shard| shard.open_questions() > 0;
@@ -33,7 +35,7 @@ fn wait_covers_the_earlier_writes_of_its_client() {
     settings.replication.role = ReplicationRole::Primary;
     let disk = MemoryDisk::default();
     let mut primary = Durable::start_with(settings, 2, AppendFsync::Everysec, disk, 1);
-    let client = primary.process.connect(1, 0, Door::Main);
+    let client = primary.process.connect(1, 0, ConnectionKind::Main);
     let write = format!("SET {} value\r\nREPL.TOKEN", key_on("k", 0, 2));
     let replies = primary.ask(client, &write);
     assert!(replies.ends_with(":1\r\n"), "{replies}");
@@ -47,7 +49,7 @@ fn a_replica_that_is_loading_does_not_pass_for_a_primary() {
     let disk = MemoryDisk::default();
     let mut process = Durable::loading(settings, 2, AppendFsync::Everysec, disk, 1).process;
     process.settle();
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let info = process.ask(client, "INFO");
     for line in ["loading:1", "role:slave", "master_link_status:down"] {
         assert!(info.contains(&format!("\n{line}\r")), "{info}");
@@ -67,7 +69,7 @@ fn a_replica_that_connects_just_before_the_node_serves_is_not_turned_away() {
         primary.process.step();
         primary.process.shards[0].durability.is_about_to_serve()
     }));
-    let (_, slot) = primary.process.connect(0, 0, Door::Replication);
+    let (_, slot) = primary.process.connect(0, 0, ConnectionKind::Replication);
     assert!(!primary.process.shards[0].wants_bytes(slot));
     primary.process.settle();
     let shard = &mut primary.process.shards[0];

@@ -38,7 +38,7 @@ fn one_scan_call_covers_a_small_keyspace() {
     for shards in 1..5 {
         let mut process = Process::new(shards, 5);
         for home in 0..shards {
-            let client = process.connect(home, u32::from(home), Door::Main);
+            let client = process.connect(home, u32::from(home), ConnectionKind::Main);
             assert_eq!(process.ask(client, "SCAN 0"), "*2\r\n$1\r\n0\r\n*0\r\n");
             let keys = fill(&mut process, client, 2);
             let (cursor, names) = page(&process.ask(client, "SCAN 0"));
@@ -55,7 +55,7 @@ fn one_scan_call_covers_a_small_keyspace() {
 #[test]
 fn scan_returns_about_count_keys_per_call_and_misses_none() {
     let mut process = Process::new(3, 6);
-    let client = process.connect(1, 0, Door::Main);
+    let client = process.connect(1, 0, ConnectionKind::Main);
     let keys = fill(&mut process, client, 40);
     for count in [1, 7, 39, 60, 1000] {
         let (mut met, mut cursor) = (BTreeSet::new(), "0".to_owned());
@@ -75,7 +75,7 @@ fn scan_returns_about_count_keys_per_call_and_misses_none() {
 #[test]
 fn scan_reports_errors_and_obeys_client_reply() {
     let mut process = Process::new(3, 7);
-    let client = process.connect(2, 0, Door::Main);
+    let client = process.connect(2, 0, ConnectionKind::Main);
     fill(&mut process, client, 1);
     for (request, reply) in [
         ("SCAN 0 COUNT 0", "-ERR syntax error\r\n"),
@@ -91,7 +91,7 @@ fn scan_reports_errors_and_obeys_client_reply() {
 #[test]
 fn scan_waits_while_a_store_is_locked_exclusively() {
     let mut process = Process::new(3, 8);
-    let client = process.connect(0, 0, Door::Main);
+    let client = process.connect(0, 0, ConnectionKind::Main);
     let keys = fill(&mut process, client, 2);
     let transaction = TransactionId {
         coordinator: ShardId(2),

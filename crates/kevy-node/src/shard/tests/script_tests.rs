@@ -21,7 +21,7 @@ fn eval(script: &str, keys: &[String], arguments: &[&str]) -> String {
 fn a_script_runs_where_all_of_its_keys_are() {
     for seed in 0..4 {
         let mut process = Process::new(4, seed);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         for shard in 0..4 {
             let keys = [key_on("k", shard, 4)];
             assert_eq!(process.ask(client, &eval(BUMP, &keys, &[])), "$1\r\n1\r\n");
@@ -35,7 +35,7 @@ fn a_script_runs_where_all_of_its_keys_are() {
 fn a_script_over_several_shards_leaves_keys_with_their_owners() {
     for seed in 0..8 {
         let mut process = Process::new(4, seed);
-        let client = process.connect(1, 0, Door::Main);
+        let client = process.connect(1, 0, ConnectionKind::Main);
         let keys: Vec<String> = (0..4).map(|shard| key_on("k", shard, 4)).collect();
         process.ask(client, &format!("SET {} x", keys[3]));
         let failed = process.ask(client, &eval(BUMP, &keys, &[]));
@@ -55,7 +55,7 @@ fn a_script_over_several_shards_leaves_keys_with_their_owners() {
 fn a_script_without_declared_keys_may_use_any_key() {
     for seed in 0..8 {
         let mut process = Process::new(4, seed);
-        let client = process.connect(2, 0, Door::Main);
+        let client = process.connect(2, 0, ConnectionKind::Main);
         let keys: Vec<String> = (0..4).map(|shard| key_on("k", shard, 4)).collect();
         let script =
             "for i = 1, #ARGV do redis.call('set', ARGV[i], i) end return redis.call('dbsize')";
@@ -74,7 +74,7 @@ fn a_script_without_declared_keys_may_use_any_key() {
 fn a_script_with_undeclared_keys_is_right_on_its_first_run() {
     let mut process = Process::new(4, 3);
     let clients: Vec<Client> = (0..4)
-        .map(|shard| process.connect(shard, 0, Door::Main))
+        .map(|shard| process.connect(shard, 0, ConnectionKind::Main))
         .collect();
     let keys: Vec<String> = (0..4).map(|shard| key_on("k", shard, 4)).collect();
     let script = "redis.call('set', KEYS[1], 1) return redis.call('incr', ARGV[1])";
@@ -90,7 +90,7 @@ fn a_script_with_undeclared_keys_is_right_on_its_first_run() {
 fn scripts_within_exec_see_what_comes_before_them() {
     for seed in 0..4 {
         let mut process = Process::new(4, seed);
-        let client = process.connect(0, 0, Door::Main);
+        let client = process.connect(0, 0, ConnectionKind::Main);
         let keys: Vec<String> = (0..4).map(|shard| key_on("k", shard, 4)).collect();
         process.ask(client, "MULTI");
         process.ask(client, &format!("SET {} 5", keys[1]));
@@ -109,7 +109,7 @@ fn scripts_within_exec_see_what_comes_before_them() {
 #[test]
 fn libraries_are_on_every_shard() {
     let mut process = Process::new(4, 5);
-    let client = process.connect(3, 0, Door::Main);
+    let client = process.connect(3, 0, ConnectionKind::Main);
     let library = "#!lua name=lib\\nredis.register_function('f', function(keys) return redis.call('incr', keys[1]) end)";
     let loaded = process.ask(client, &format!("FUNCTION LOAD \"{library}\""));
     assert_eq!(loaded, "$3\r\nlib\r\n");
@@ -126,7 +126,7 @@ fn libraries_are_on_every_shard() {
 #[test]
 fn the_variables_of_a_library_are_the_same_on_every_shard_until_it_is_replaced() {
     let mut process = Process::new(4, 6);
-    let clients = [0, 1, 2, 3].map(|shard| process.connect(shard, 0, Door::Main));
+    let clients = [0, 1, 2, 3].map(|shard| process.connect(shard, 0, ConnectionKind::Main));
     let library = "#!lua name=lib\\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)";
     for loader in clients {
         process.ask(loader, &format!("FUNCTION LOAD REPLACE \"{library}\""));

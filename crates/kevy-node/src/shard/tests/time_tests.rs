@@ -42,7 +42,7 @@ fn in_a_turn(shards: u16) -> (Process, Client) {
     for shard in &mut process.shards {
         shard.env.set_clock(Rc::new(RefCell::new(SetClock)));
     }
-    let client = process.connect(shards - 1, 0, Door::Main);
+    let client = process.connect(shards - 1, 0, ConnectionKind::Main);
     begin_turn(&mut process, 1_000_900);
     (process, client)
 }

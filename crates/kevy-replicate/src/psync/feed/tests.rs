@@ -23,8 +23,8 @@ fn cut(feed: &mut Feed, [left, right]: [&str; 2]) -> Result<bool, &'static str> 
     feed.add_segment(0, segment(left), NOW)
 }
 
-fn applicant(connection: u64, id: &str, offset: u64) -> Applicant {
-    Applicant::new(
+fn replica_hello(connection: u64, id: &str, offset: u64) -> ReplicaHello {
+    ReplicaHello::new(
         connection,
         ("host".into(), 1),
         id.as_bytes(),
@@ -41,7 +41,7 @@ fn acknowledge(feed: &mut Feed, connection: u64, offset: u64) {
 /// Connection 1 is streaming.
 fn feed() -> Feed {
     let mut feed = Feed::new(2, &mut Rng::from_seed(1), NOW);
-    feed.begin_dump(&applicant(1, "?", 0), false, NOW);
+    feed.begin_dump(&replica_hello(1, "?", 0), false, NOW);
     feed.end_dump(1, NOW);
     acknowledge(&mut feed, 1, 0);
     feed
@@ -77,7 +77,7 @@ fn commits_of_all_stores_are_sent_as_one_transaction_with_each_flush_once() {
 #[test]
 fn nothing_follows_a_dump_before_the_first_acknowledgement() {
     let mut feed = feed();
-    feed.begin_dump(&applicant(2, "?", 0), false, NOW);
+    feed.begin_dump(&replica_hello(2, "?", 0), false, NOW);
     cut(&mut feed, ["0 DEL a", ""]).unwrap();
     acknowledge(&mut feed, 2, 0);
     feed.end_dump(2, NOW);
@@ -98,9 +98,12 @@ fn a_replica_continues_from_what_it_has_acknowledged_until_it_is_too_far_behind(
     feed.handle_closed(1, NOW);
     feed.handle_time(lags, NOW);
     for (id, offset) in [(&*id, first - 1), (&id, 2 * first + 1), ("other", first)] {
-        assert_eq!(feed.continue_for(&applicant(2, id, offset), NOW), None);
+        assert_eq!(feed.continue_for(&replica_hello(2, id, offset), NOW), None);
     }
-    assert!(feed.continue_for(&applicant(2, &id, first), NOW).is_some());
+    assert!(
+        feed.continue_for(&replica_hello(2, &id, first), NOW)
+            .is_some()
+    );
     assert_eq!(words(&mut feed, 2), "MULTI SELECT 0 DEL b EXEC");
     feed.handle_closed(2, NOW);
     for is_unused in [false, false, true] {
@@ -133,14 +136,18 @@ fn deadlines_of_fields_go_only_to_replicas_that_are_known_to_have_them() {
     let mut feed = feed();
     cut(&mut feed, ["0 HPEXPIREAT h 5 FIELDS 1 f", ""]).unwrap();
     assert!(feed.poll_transmit(1, 100, NOW).is_err());
-    let unknown = applicant(2, &feed.id(false), 0);
+    let unknown = replica_hello(2, &feed.id(false), 0);
     assert!(feed.continue_for(&unknown, NOW).is_none() && unknown.may_lack_field_deadlines());
-    assert!(!applicant(2, "?", 0).may_lack_field_deadlines());
+    assert!(!replica_hello(2, "?", 0).may_lack_field_deadlines());
     let known = [
         unknown.knowing_field_deadlines(Some(true)),
-        applicant(3, &feed.id(true), 0),
+        replica_hello(3, &feed.id(true), 0),
     ];
-    assert!(known.iter().all(|of| feed.continue_for(of, NOW).is_some()));
+    assert!(
+        known
+            .iter()
+            .all(|hello| feed.continue_for(hello, NOW).is_some())
+    );
 }
 
 #[test]

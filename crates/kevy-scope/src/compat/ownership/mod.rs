@@ -290,9 +290,9 @@ impl Ownership {
         self.conclude_target();
     }
 
-    /// A write came to a scope of which this member's view says [`crate::Posture::FirstWrite`]. The client is told to come again.
+    /// A write came to a scope of which this member's view says [`crate::ScopeRole::FirstWrite`]. The client is told to come again.
     pub fn handle_first_write(&mut self, scope: ScopeIndex, now: Instant) {
-        if self.posture(scope, now) != crate::Posture::FirstWrite {
+        if self.posture(scope, now) != crate::ScopeRole::FirstWrite {
             return;
         }
         self.keep_term(scope, now);

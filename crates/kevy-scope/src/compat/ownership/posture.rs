@@ -1,8 +1,8 @@
 //! What this member is to each scope.
 
 use super::Ownership;
-use crate::answer::Stance;
-use crate::{Answer, Effect, Posture, ScopeIndex, View};
+use crate::answer::ScopeView;
+use crate::{Answer, Effect, ScopeIndex, ScopeRole, View};
 use kevy_proto::election::NodeId;
 use kevy_proto::scope::Generation;
 use kevy_proto::time::Instant;
@@ -16,10 +16,10 @@ impl Ownership {
     /// All scopes as they are at `now`.
     pub fn view(&self, now: Instant) -> View {
         let scopes = (0..self.scopes.len()).map(|at| ScopeIndex(at as u16));
-        let stance = |scope| {
+        let scope_view = |scope| {
             let (state, readiness) = (self.state(scope), self.rules.readiness(self, scope));
-            Stance {
-                posture: self.posture(scope, now),
+            ScopeView {
+                scope_role: self.posture(scope, now),
                 holder: self.present_holder(scope),
                 until: state.lease.end(),
                 has_keys: readiness.is_readable,
@@ -28,7 +28,7 @@ impl Ownership {
         };
         View {
             own: self.config.own,
-            stances: scopes.map(stance).collect(),
+            scope_views: scopes.map(scope_view).collect(),
         }
     }
 
@@ -42,10 +42,13 @@ impl Ownership {
         if self.is_latest(&view) {
             return;
         }
-        for (at, stance) in view.stances.iter().enumerate() {
-            let before = self.published.as_ref().map(|view| view.stances[at].posture);
+        for (at, scope_view) in view.scope_views.iter().enumerate() {
+            let before = self
+                .published
+                .as_ref()
+                .map(|view| view.scope_views[at].scope_role);
             let (scope, term) = (ScopeIndex(at as u16), self.scopes[at].record.term);
-            match (before.is_some_and(is_open), is_open(stance.posture)) {
+            match (before.is_some_and(is_open), is_open(scope_view.scope_role)) {
                 (false, true) => self.effects.push_back(Effect::Opened { scope, term }),
                 (true, false) => self.effects.push_back(Effect::Closed { scope }),
                 (true, true) | (false, false) => {}
@@ -55,17 +58,17 @@ impl Ownership {
         self.effects.push_back(Effect::Publish(view));
     }
 
-    pub(super) fn posture(&self, scope: ScopeIndex, now: Instant) -> Posture {
+    pub(super) fn posture(&self, scope: ScopeIndex, now: Instant) -> ScopeRole {
         let (own, state) = (self.config.own, self.state(scope));
         if let Some(source) = self.source.as_ref().filter(|s| s.scope() == scope) {
-            return Posture::Moving(source.to());
+            return ScopeRole::Moving(source.to());
         }
         if let Some(writer) = self.writer_in_other_table(scope) {
-            return Posture::Elsewhere(writer);
+            return ScopeRole::Elsewhere(writer);
         }
         let readiness = self.rules.readiness(self, scope);
         if readiness.is_vacant {
-            return Posture::Fenced;
+            return ScopeRole::Fenced;
         }
         if state.blank || state.record.holder != own {
             return self.redirect(scope, readiness.is_next);
@@ -73,22 +76,22 @@ impl Ownership {
         if let Some(given) = state.record.given {
             let over = given.by_move.is_some() && state.durable.given == Some(given);
             return if over {
-                Posture::Elsewhere(given.to)
+                ScopeRole::Elsewhere(given.to)
             } else {
-                Posture::Moving(given.to)
+                ScopeRole::Moving(given.to)
             };
         }
         let leased = state.lease.is_valid(now);
         match (leased, state.durable.data) {
             (true, Some(_)) if readiness.is_writable => match state.copy.in_transit {
-                Some((to, until)) if now < until => Posture::Moving(to),
-                Some(_) | None => Posture::Open,
+                Some((to, until)) if now < until => ScopeRole::Moving(to),
+                Some(_) | None => ScopeRole::Open,
             },
-            (true, Some(_)) if state.record.over.is_none() => Posture::Moving(own),
-            (true, _) => Posture::FirstWrite,
+            (true, Some(_)) if state.record.over.is_none() => ScopeRole::Moving(own),
+            (true, _) => ScopeRole::FirstWrite,
             // It asks to be upheld: soon it will be, or learn of somebody else.
-            (false, _) if !state.won && now < state.claim_from => Posture::Moving(own),
-            (false, _) => Posture::Fenced,
+            (false, _) if !state.won && now < state.claim_from => ScopeRole::Moving(own),
+            (false, _) => ScopeRole::Fenced,
         }
     }
 
@@ -106,7 +109,7 @@ impl Ownership {
 
     /// Where writes go that are not for this member. Those who have no part in the scope follow their table as long as that leads
     /// anywhere, also after a move: they are told of it with the next table.
-    fn redirect(&self, scope: ScopeIndex, is_next: bool) -> Posture {
+    fn redirect(&self, scope: ScopeIndex, is_next: bool) -> ScopeRole {
         let own = self.config.own;
         let scope_row = self.config.table.scope(scope);
         let writer = scope_row.writer;
@@ -115,21 +118,21 @@ impl Ownership {
         let owner = self.present_holder(scope);
         if owner == own {
             return if self.state(scope).blank {
-                Posture::Fenced
+                ScopeRole::Fenced
             } else {
-                Posture::Moving(own)
+                ScopeRole::Moving(own)
             };
         }
         // The source of a move may have committed before this member has heard of it.
         if record.staged.is_some() || (is_next && self.is_down(&owner)) {
-            return Posture::Moving(own);
+            return ScopeRole::Moving(own);
         }
         if self.is_unscoped(scope) {
-            return Posture::Elsewhere(owner);
+            return ScopeRole::Elsewhere(owner);
         }
         let has_part = writer == own || fallback == Some(own);
         let by_table = owner == writer || fallback == Some(owner);
-        Posture::Elsewhere(match fallback {
+        ScopeRole::Elsewhere(match fallback {
             Some(fallback) if owner == writer && self.is_down(&writer) => fallback,
             Some(_) | None if has_part || by_table || self.is_gone(&writer) => owner,
             Some(_) | None => writer,
@@ -181,8 +184,8 @@ impl Ownership {
     /// Who writes a scope, as far as this member knows: for `SCOPE LIST`.
     pub fn owner(&self, scope: ScopeIndex, now: Instant) -> NodeId {
         match self.posture(scope, now) {
-            Posture::Open | Posture::FirstWrite | Posture::Fenced => self.config.own,
-            Posture::Elsewhere(node) | Posture::Moving(node) => node,
+            ScopeRole::Open | ScopeRole::FirstWrite | ScopeRole::Fenced => self.config.own,
+            ScopeRole::Elsewhere(node) | ScopeRole::Moving(node) => node,
         }
     }
 
@@ -194,6 +197,6 @@ impl Ownership {
     }
 }
 
-fn is_open(posture: Posture) -> bool {
-    matches!(posture, Posture::Open | Posture::FirstWrite)
+fn is_open(posture: ScopeRole) -> bool {
+    matches!(posture, ScopeRole::Open | ScopeRole::FirstWrite)
 }

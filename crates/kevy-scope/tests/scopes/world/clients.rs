@@ -3,7 +3,7 @@
 use super::site::Key;
 use super::{World, id};
 use kevy_member::Written;
-use kevy_scope::{Answer, Posture, ScopeIndex};
+use kevy_scope::{Answer, ScopeIndex, ScopeRole};
 
 /// A write whose reply has not left yet.
 pub(super) struct Write {
@@ -23,7 +23,7 @@ impl World {
         let (scope, _) = self.table_of(member).iter().nth(chosen).expect("a scope");
         let now = self.clock(member);
         let process = self.process(member);
-        if process.view.posture(scope) == Posture::FirstWrite {
+        if process.view.scope_role(scope) == ScopeRole::FirstWrite {
             process.member.handle_first_write(scope, now);
             return true;
         }

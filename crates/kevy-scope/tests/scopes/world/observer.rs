@@ -5,7 +5,7 @@ use super::{World, id};
 use kevy_member::Notice;
 use kevy_proto::scope::{MoveId, Term};
 use kevy_scope::moving::Outcome;
-use kevy_scope::{Effect, Posture, Report, ScopeIndex};
+use kevy_scope::{Effect, Report, ScopeIndex, ScopeRole};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
@@ -97,7 +97,10 @@ impl World {
         let is_open = |member: &usize| {
             let scope = self.table_of(*member).lookup(key).expect("a scope");
             let view = self.ownership(*member).view(self.clock(*member));
-            matches!(view.posture(scope), Posture::Open | Posture::FirstWrite)
+            matches!(
+                view.scope_role(scope),
+                ScopeRole::Open | ScopeRole::FirstWrite
+            )
         };
         self.lease_holders(key).filter(is_open).collect()
     }
@@ -246,7 +249,7 @@ impl World {
             );
             for (scope, _) in self.table_of(member).iter() {
                 let ownership = self.ownership(member);
-                let posture = ownership.view(self.clock(member)).posture(scope);
+                let posture = ownership.view(self.clock(member)).scope_role(scope);
                 let (record, copy) = (ownership.record(scope), ownership.copy(scope));
                 _ = writeln!(picture, "{} {posture:?} {record:?} {copy:?}", id(member));
             }

@@ -7,7 +7,7 @@ use crate::exec::commands::{Answered, Outcome, integer};
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, ErrorReply};
-use kevy_replicate::psync::Applicant;
+use kevy_replicate::psync::ReplicaHello;
 
 const FIELD_DEADLINES: ErrorReply = ErrorReply::text(
     "ERR fields of hashes have deadlines, which need Redis 7.4 or Valkey 9. If this replica is a Redis 7.4, let kevy reach it at its replica-announce-ip and replica-announce-port, or send it REPLICAOF NO ONE and then REPLICAOF again",
@@ -33,10 +33,11 @@ pub(super) fn psync(
     if let Some(error) = shard.refusal_of_psync(session, args) {
         return Err(shard.refuse_replica(session, &error));
     }
-    let applicant = Applicant::new(session.id.0, session.replica_address(), args.at(1), next)
-        .knowing_field_deadlines(session.sync.knows_field_deadlines);
-    if !shard.continue_for(session, &applicant) {
-        let begun = shard.begin_full_sync_for(session, &applicant);
+    let replica_hello =
+        ReplicaHello::new(session.id.0, session.replica_address(), args.at(1), next)
+            .knowing_field_deadlines(session.sync.knows_field_deadlines);
+    if !shard.continue_for(session, &replica_hello) {
+        let begun = shard.begin_full_sync_for(session, &replica_hello);
         begun.map_err(|error| shard.refuse_replica(session, &error))?;
     }
     Ok(Outcome::Later)
@@ -88,7 +89,7 @@ impl Shard {
         }))
     }
 
-    fn continue_for(&mut self, session: &mut Session, applicant: &Applicant) -> bool {
+    fn continue_for(&mut self, session: &mut Session, replica_hello: &ReplicaHello) -> bool {
         let (generation, id) = (self.stores.redis_feed().generation(), self.env.id());
         let reply = self
             .stores
@@ -96,7 +97,8 @@ impl Shard {
             .lock(generation)
             .and_then(|mut open| {
                 open.add_reader(id);
-                open.feed.continue_for(applicant, self.env.now().monotonic)
+                open.feed
+                    .continue_for(replica_hello, self.env.now().monotonic)
             });
         if let Some(reply) = &reply {
             tracing::info!(client = %session.id, address = session.peer.address, "A replica of Redis continues");
@@ -112,12 +114,12 @@ impl Shard {
     fn admit_to_full_sync(
         &self,
         session: &Session,
-        applicant: &Applicant,
+        replica_hello: &ReplicaHello,
         has_deadlines: bool,
     ) -> Result<bool, ErrorReply> {
         let (failed, now) = (self.durability.failed_syncs(), self.env.now().monotonic);
         let address = session.replica_address();
-        let is_proven = applicant.knows_field_deadlines();
+        let is_proven = replica_hello.knows_field_deadlines();
         match session
             .sync
             .version
@@ -126,7 +128,7 @@ impl Shard {
         {
             RedisVersion::Before7_0 => Err(TOO_OLD),
             RedisVersion::Before7_4 if has_deadlines => Err(FIELD_DEADLINES),
-            RedisVersion::Unknown if has_deadlines && applicant.may_lack_field_deadlines() => {
+            RedisVersion::Unknown if has_deadlines && replica_hello.may_lack_field_deadlines() => {
                 Err(FIELD_DEADLINES)
             }
             _ if failed.is_pausing(&address, now) => Err(PAUSING),
@@ -140,18 +142,18 @@ impl Shard {
     fn begin_full_sync_for(
         &mut self,
         session: &mut Session,
-        applicant: &Applicant,
+        replica_hello: &ReplicaHello,
     ) -> Result<(), ErrorReply> {
         self.refusal_of_backup(false).map_or(Ok(()), Err)?;
         let has_deadlines = self
             .env
             .all_shards()
             .any(|id| self.stores.get(id).keyspace.has_field_deadlines());
-        let has_deadlines = self.admit_to_full_sync(session, applicant, has_deadlines)?;
+        let has_deadlines = self.admit_to_full_sync(session, replica_hello, has_deadlines)?;
         let (mut reply, id, now) = (String::new(), self.env.id(), self.env.now().monotonic);
         let generation = self.stores.open_redis_feed(&mut self.env, |open| {
             open.add_reader(id);
-            reply = open.feed.begin_dump(applicant, has_deadlines, now);
+            reply = open.feed.begin_dump(replica_hello, has_deadlines, now);
         });
         // A dump lacks the pieces that large renames have staged so far, so those stagings cannot continue.
         for id in self.env.all_shards() {

@@ -1,7 +1,7 @@
 //! `REPLCONF STREAM shard`: a replica of kevy asks for the stream over the port of the clients.
 
 use super::refusal_of_listener;
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::{Session, State};
 use crate::exec::ControlRequest;
 use crate::exec::commands::{Answered, Outcome, integer};
@@ -16,7 +16,7 @@ pub(super) fn stream(shard: &mut Shard, session: &mut Session, number: &[u8]) ->
         return Err(ErrorReply::text("ERR this server has one stream, number 0"));
     }
     refusal_of_listener(session).map_or(Ok(()), Err)?;
-    if session.state == State::Blocked || session.peer.door == Door::Unix {
+    if session.state == State::Blocked || session.peer.door == ConnectionKind::Unix {
         return Err(ErrorReply::text(
             "ERR REPLCONF STREAM needs a TCP connection, and no transaction",
         ));

@@ -1,7 +1,7 @@
 //! The nodes that `CLUSTER` shows. Each shard of the primary is a master, and the followers' shards with the same slots are its replicas.
 
 use super::super::{Answered, Outcome};
-use crate::base::Door;
+use crate::base::ConnectionKind;
 use crate::clients::Session;
 use crate::group::MemberView;
 use crate::shard::Shard;
@@ -109,7 +109,7 @@ impl Topology {
                 replicas,
             }
         };
-        let own_shard = if let Door::Shard(own) = session.peer.door {
+        let own_shard = if let ConnectionKind::Shard(own) = session.peer.door {
             own
         } else {
             shard.id()

@@ -3,7 +3,7 @@
 use super::{Total, lines, redis_link, section};
 use crate::exec::commands::replication::connected_replicas;
 use crate::group::FailoverState;
-use crate::replication::{RedisReport, ReplicationReport, Standing, address_of};
+use crate::replication::{RedisReport, ReplicationReport, ReportedRole, address_of};
 use crate::shard::Shard;
 use kevy_proto::replication::HistoryId;
 use std::fmt::Write;
@@ -11,11 +11,14 @@ use std::time::Duration;
 
 pub(super) fn replication(shard: &Shard, total: &Total) -> String {
     let alone = ReplicationReport::default();
-    let report = total.summaries.first().map_or(&alone, |of| &of.replication);
+    let report = total
+        .summaries
+        .first()
+        .map_or(&alone, |summary| &summary.replication);
     let redis = shard.shared.streams.redis.report();
     let mut text = match &report.standing {
-        Standing::Replica { link, .. } => of_replica(shard, report, link, redis.as_ref()),
-        Standing::Alone | Standing::Primary => of_primary(shard, report),
+        ReportedRole::Replica { link, .. } => of_replica(shard, report, link, redis.as_ref()),
+        ReportedRole::Alone | ReportedRole::Primary => of_primary(shard, report),
     };
     for (name, value) in common(shard, report) {
         let value = of_feed(shard, name).unwrap_or_else(|| of_link(redis.as_ref(), name, value));
@@ -40,16 +43,16 @@ fn replicas(shard: &Shard, report: &ReplicationReport) -> String {
         row(&address_of(replica), replica.state, replica.offset, lag)
     });
     let own_offset = report.offset;
-    let of_redis = shard.redis_replicas().into_iter().map(|of| {
+    let of_redis = shard.redis_replicas().into_iter().map(|replica| {
         format!(
             "{},type=redis,lag_bytes={}",
             row(
-                &of.address,
-                of.state,
-                shard.offset_of_redis(&of, own_offset),
-                of.silence
+                &replica.address,
+                replica.state,
+                shard.offset_of_redis(&replica, own_offset),
+                replica.silence
             ),
-            of.lag_bytes
+            replica.lag_bytes
         )
     });
     let rows: Vec<String> = of_kevy.chain(of_redis).collect();
@@ -153,7 +156,7 @@ fn common(shard: &Shard, report: &ReplicationReport) -> Vec<(&'static str, Strin
     };
     let (earlier, offset, (first_kept, held)) =
         (report.earlier_branch, report.offset, report.backlog);
-    let is_active = !matches!(report.standing, Standing::Alone);
+    let is_active = !matches!(report.standing, ReportedRole::Alone);
     let mut fields = vec![
         (FailoverState::FIELD, "no-failover".to_owned()),
         ("master_replid", id(report.branch)),

@@ -13,7 +13,7 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
     let code = refusal.as_ref().map_or("", |error| error.code());
     let (spread, moves) = (
         shard.env.spread(),
-        total.sum(|of| of.stats.connection_moves),
+        total.sum(|summary| summary.stats.connection_moves),
     );
     let mut text = section(
         "Shards",
@@ -30,7 +30,7 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
     let log = total
         .summaries
         .first()
-        .and_then(|of| Some((of.persistence.as_ref()?, of.stats.sync_lag)));
+        .and_then(|summary| Some((summary.persistence.as_ref()?, summary.stats.sync_lag)));
     for (index, summary) in total.summaries.iter().enumerate() {
         let stats = &summary.stats;
         let fields = [
@@ -49,7 +49,9 @@ pub(super) fn shards(shard: &Shard, total: &Total) -> String {
         });
         let fields = fields.into_iter().chain(of_log.into_iter().flatten());
         let fields = fields.chain(stats.core.map(|core| ("core", core as u64)));
-        let fields: Vec<_> = fields.map(|(name, of)| format!("{name}={of}")).collect();
+        let fields: Vec<_> = fields
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         let _ = write!(text, "shard{index}:{}\r\n", fields.join(","));
     }
     text
@@ -65,10 +67,12 @@ pub(super) fn members(shard: &Shard, _: &Total) -> String {
     for (index, member) in view
         .members()
         .iter()
-        .filter(|of| !of.is_removed)
+        .filter(|member| !member.is_removed)
         .enumerate()
     {
-        let is_primary = view.primary().is_some_and(|of| of.id == member.id);
+        let is_primary = view
+            .primary()
+            .is_some_and(|primary| primary.id == member.id);
         let _ = write!(
             text,
             "member{index}:id={},address={},myself={},up={},primary={},embedded={}\r\n",

@@ -5,7 +5,7 @@ use crate::exec::commands::{Answered, Outcome, is};
 use crate::exec::control::ControlRequest;
 use crate::exec::control::query::{Answer, Finish, Query};
 use crate::group::FAILOVER_TIMEOUT;
-use crate::replication::RoleWish;
+use crate::replication::RoleRequest;
 use crate::shard::Shard;
 use bytes::BytesMut;
 use kevy_engine::number::integer;
@@ -25,10 +25,10 @@ pub(super) fn replica_of(
         ));
     }
     if is(args.at(1), "no") && is(args.at(2), "one") {
-        return Ok(change_role(RoleWish::Lead));
+        return Ok(change_role(RoleRequest::Lead));
     }
     let (host, port) = host_and_port(args.at(1), args.at(2))?;
-    Ok(change_role(RoleWish::Follow { host, port }))
+    Ok(change_role(RoleRequest::Follow { host, port }))
 }
 
 /// `FAILOVER [[TO] host port] [TIMEOUT milliseconds]`, `FAILOVER ABORT`.
@@ -40,7 +40,7 @@ pub(super) fn fail_over(
 ) -> Answered {
     refuse_in_transaction(session)?;
     if args.len() == 2 && is(args.at(1), "abort") {
-        return Ok(change_role(RoleWish::Abort));
+        return Ok(change_role(RoleRequest::Abort));
     }
     let words: Vec<&[u8]> = args.skip(1).iter().collect();
     let (mut rest, mut target, mut timeout) = (&words[..], None, None);
@@ -68,7 +68,7 @@ pub(super) fn fail_over(
         shard.request_control(session, ControlRequest::FailOver(timeout), b"+OK\r\n");
         return Ok(Outcome::Later);
     };
-    Ok(change_role(RoleWish::FailOver {
+    Ok(change_role(RoleRequest::FailOver {
         host,
         port,
         timeout,
@@ -99,7 +99,7 @@ fn host_and_port(host: &[u8], port: &[u8]) -> Result<(String, u16), ErrorReply> 
     }
 }
 
-fn change_role(wish: RoleWish) -> Outcome {
+fn change_role(role_request: RoleRequest) -> Outcome {
     let finish =
         Finish::new(
             |_, _, answers, reply| match answers.into_iter().find_map(Answer::failure) {
@@ -107,5 +107,5 @@ fn change_role(wish: RoleWish) -> Outcome {
                 None => reply.ok(),
             },
         );
-    Outcome::Ask(Query::ChangeRole(wish), finish)
+    Outcome::Ask(Query::ChangeRole(role_request), finish)
 }

@@ -22,14 +22,14 @@ struct Entry {
 }
 
 #[derive(Debug)]
-pub(crate) struct Informants {
+pub(crate) struct TopologySources {
     seed: Address,
     all: BTreeMap<Address, Entry>,
     /// Counts events, to order them.
     count: u64,
 }
 
-impl Informants {
+impl TopologySources {
     pub(crate) fn new(seed: Address) -> Self {
         let entry = Entry { turn: 1, named: 1 };
         Self {
@@ -90,10 +90,10 @@ mod tests {
     }
 
     /// The node that each of several refreshes asks first, if `silent` does not answer.
-    fn asked(informants: &mut Informants, refreshes: usize, silent: u16) -> Vec<u16> {
+    fn asked(topology_sources: &mut TopologySources, refreshes: usize, silent: u16) -> Vec<u16> {
         let ask = |_| {
-            let first = informants.in_order().remove(0);
-            informants.note_asked(&first, first.port() == silent);
+            let first = topology_sources.in_order().remove(0);
+            topology_sources.note_asked(&first, first.port() == silent);
             first.port()
         };
         (0..refreshes).map(ask).collect()
@@ -101,21 +101,24 @@ mod tests {
 
     #[test]
     fn nodes_are_asked_round_robin_and_a_silent_one_is_skipped_for_a_while() {
-        let mut informants = Informants::new(node(9));
-        informants.learn(&[2, 1, 2].map(node));
-        assert_eq!(asked(&mut informants, 4, 0), [9, 2, 1, 9]);
-        let ports = asked(&mut informants, 52, 2);
+        let mut topology_sources = TopologySources::new(node(9));
+        topology_sources.learn(&[2, 1, 2].map(node));
+        assert_eq!(asked(&mut topology_sources, 4, 0), [9, 2, 1, 9]);
+        let ports = asked(&mut topology_sources, 52, 2);
         assert_eq!(ports, [&[2], &[1, 9].repeat(24)[..], &[1, 2, 9]].concat());
-        informants.prefer(&node(2));
-        assert_eq!(asked(&mut informants, 2, 0), [2, 1]);
+        topology_sources.prefer(&node(2));
+        assert_eq!(asked(&mut topology_sources, 2, 0), [2, 1]);
     }
 
     #[test]
     fn the_seed_and_the_latest_addresses_are_kept_at_the_bound() {
-        let mut informants = Informants::new(node(0));
-        informants.learn(&[node(1)]);
+        let mut topology_sources = TopologySources::new(node(0));
+        topology_sources.learn(&[node(1)]);
         let latest: Vec<_> = (2..).take(MAX_INFORMANTS).map(node).collect();
-        informants.learn(&latest);
-        assert_eq!(informants.in_order(), [&[node(0)], &latest[..]].concat());
+        topology_sources.learn(&latest);
+        assert_eq!(
+            topology_sources.in_order(),
+            [&[node(0)], &latest[..]].concat()
+        );
     }
 }

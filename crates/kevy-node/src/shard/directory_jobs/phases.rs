@@ -3,24 +3,24 @@
 use super::{Job, Step};
 use crate::base::Caller;
 use crate::durability::SaveKind;
-use crate::exec::{Answer, ControlMessage, KeepPhase, KeepRequest, Message, Query};
+use crate::exec::{Answer, ControlMessage, DirectoryPhase, DirectoryRequest, Message, Query};
 use crate::shard::Shard;
 use kevy_proto::ids::ShardId;
 
 /// The steps that close the log. Writes are paused during them.
 pub(super) fn end_of_log() -> impl Iterator<Item = Step> {
     [
-        Step::All(KeepPhase::Pause),
-        Step::All(KeepPhase::EndLog),
+        Step::All(DirectoryPhase::Pause),
+        Step::All(DirectoryPhase::EndLog),
         Step::ForgetLogs,
-        Step::All(KeepPhase::Resume),
+        Step::All(DirectoryPhase::Resume),
     ]
     .into_iter()
 }
 
 impl Shard {
     /// Asks every shard for a phase, or without one for a snapshot.
-    pub(super) fn ask_all_for(&mut self, job: &mut Job, phase: Option<KeepPhase>) {
+    pub(super) fn ask_all_for(&mut self, job: &mut Job, phase: Option<DirectoryPhase>) {
         let id = self.env.new_transaction_id();
         (job.asked, job.has_failed_answer) = (Some((id, self.shards())), false);
         match phase {
@@ -31,21 +31,21 @@ impl Shard {
 
     /// Counts a shard's answer to the current phase.
     pub(in crate::shard) fn note_phase_done(&mut self, answer: &Answer) {
-        if let Some(job) = &mut self.lifecycle.keeper.job {
+        if let Some(job) = &mut self.lifecycle.directory_jobs.job {
             job.has_failed_answer |= matches!(answer, Answer::Count(1..));
             job.asked = job
                 .asked
                 .and_then(|(id, left)| (left > 1).then_some((id, left - 1)));
         }
-        self.drive_keeper();
+        self.drive_directory_jobs();
     }
 
     /// The fault that makes switching the log on fail, if any. The log itself would retry for ever.
     pub(super) fn fault_of_new_log(&mut self, job: &Job) -> Option<String> {
-        let is_beginning = job.request == KeepRequest::Log(true)
+        let is_beginning = job.request == DirectoryRequest::Log(true)
             && job.fault.is_none()
             && self.durability.saves_dumps()
-            && !self.lifecycle.keeper.is_disk_busy
+            && !self.lifecycle.directory_jobs.is_disk_busy
             && !matches!(job.steps.front(), Some(Step::AdoptLog));
         if !is_beginning {
             return None;
@@ -67,22 +67,22 @@ impl Shard {
     }
 
     /// This shard's part in a phase.
-    pub(in crate::shard) fn take_phase(&mut self, caller: Caller, phase: KeepPhase) {
+    pub(in crate::shard) fn take_phase(&mut self, caller: Caller, phase: DirectoryPhase) {
         match phase {
-            KeepPhase::Pause => self.pause_for_shutdown(true),
-            KeepPhase::Resume => {
+            DirectoryPhase::Pause => self.pause_for_shutdown(true),
+            DirectoryPhase::Resume => {
                 self.stores.refresh_admission();
                 self.durability.look_again();
                 self.open_gate();
                 self.pause_for_shutdown(false);
             }
-            KeepPhase::BeginLog { generation, run } => {
+            DirectoryPhase::BeginLog { generation, run } => {
                 self.durability.begin_log(&mut self.env, generation, run);
             }
-            KeepPhase::EndLog if self.durability.own_log().is_some() => {
+            DirectoryPhase::EndLog if self.durability.own_log().is_some() => {
                 return self.durability.close_log(caller);
             }
-            KeepPhase::EndLog => self.durability.end_logging(&mut self.env),
+            DirectoryPhase::EndLog => self.durability.end_logging(&mut self.env),
         }
         self.reply(caller, Answer::Done);
     }

@@ -40,7 +40,7 @@ pub(super) struct Inquiries {
 #[derive(Debug)]
 struct Inquiry {
     number: u64,
-    applicant: ConnectionId,
+    replica_hello: ConnectionId,
     /// The address to probe, until the host is asked to connect to it.
     address: Option<String>,
     connection: Option<ConnectionId>,
@@ -60,15 +60,18 @@ struct Failures {
 impl Durability {
     /// Whether the `PSYNC` of this session has to wait for its replica's version. The first call begins the inquiry.
     pub(crate) fn awaits_redis_version(&mut self, env: &Env, session: &Session) -> bool {
-        let (wish, inquiries) = (&session.sync, &mut self.inquiries);
+        let (role_request, inquiries) = (&session.sync, &mut self.inquiries);
         // No probe is made if the answer is known, or if the replica has announced no port to connect to.
-        if wish.knows_field_deadlines.is_some() || wish.port == 0 || wish.version.is_some() {
+        if role_request.knows_field_deadlines.is_some()
+            || role_request.port == 0
+            || role_request.version.is_some()
+        {
             return false;
         }
         let is_asked = inquiries
             .open
             .iter()
-            .any(|inquiry| inquiry.applicant == session.id);
+            .any(|inquiry| inquiry.replica_hello == session.id);
         if !is_asked && inquiries.open.len() < MOST_REPLICAS {
             let (host, port) = session.replica_address();
             let host = if host.contains(':') {
@@ -79,7 +82,7 @@ impl Durability {
             inquiries.count += 1;
             inquiries.open.push(Inquiry {
                 number: INQUIRY | inquiries.count,
-                applicant: session.id,
+                replica_hello: session.id,
                 address: Some(format!("{host}:{port}")),
                 connection: None,
                 until: env.now().monotonic + ANSWER_TIMEOUT,
@@ -145,8 +148,8 @@ impl Inquiries {
                 return true;
             }
             ended.extend(session.map(|session| session.slot));
-            if let Some(applicant) = clients.session_of(inquiry.applicant) {
-                applicant.sync.version = Some(version.unwrap_or_default());
+            if let Some(replica_hello) = clients.session_of(inquiry.replica_hello) {
+                replica_hello.sync.version = Some(version.unwrap_or_default());
             }
             false
         });

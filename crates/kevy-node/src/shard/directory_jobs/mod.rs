@@ -10,8 +10,8 @@ mod requests;
 use super::Shard;
 use crate::base::Caller;
 use crate::durability::Dump;
-use crate::exec::{Answer, KeepPhase, KeepRequest};
-use crate::replication::RoleWish;
+use crate::exec::{Answer, DirectoryPhase, DirectoryRequest};
+use crate::replication::RoleRequest;
 use files::DumpFile;
 use kevy_log::{DiskAction, DiskOperation, DiskResult, DiskTask};
 use kevy_proto::ids::TransactionId;
@@ -22,11 +22,11 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// Runs the saves and log switches of the process, one at a time.
 #[derive(Debug, Default)]
-pub(super) struct Keeper {
+pub(super) struct DirectoryJobs {
     job: Option<Job>,
-    waiting: VecDeque<(KeepRequest, Option<Caller>)>,
+    waiting: VecDeque<(DirectoryRequest, Option<Caller>)>,
     /// Clients whose `REPLICAOF` waits for the log.
-    followers: Vec<(Caller, RoleWish)>,
+    followers: Vec<(Caller, RoleRequest)>,
     /// An operation on a file that the host has not taken yet.
     operation: Option<DiskOperation>,
     /// A disk operation is under way.
@@ -40,7 +40,7 @@ pub(super) struct Keeper {
 
 #[derive(Debug)]
 struct Job {
-    request: KeepRequest,
+    request: DirectoryRequest,
     callers: Vec<Caller>,
     steps: VecDeque<Step>,
     /// The question that all shards were asked, and how many have not answered.
@@ -56,7 +56,7 @@ struct Job {
 #[derive(Debug)]
 enum Step {
     /// Every shard runs this phase.
-    All(KeepPhase),
+    All(DirectoryPhase),
     File(String, DiskAction),
     BeginDump,
     WriteDump,
@@ -74,7 +74,7 @@ enum Step {
     ForgetLogs,
 }
 
-impl Keeper {
+impl DirectoryJobs {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let job = self.job.as_ref().filter(|job| job.asked.is_none())?;
         match job.steps.front()? {
@@ -120,14 +120,14 @@ impl Keeper {
 
 impl Shard {
     /// Takes the steps that are due.
-    pub(super) fn drive_keeper(&mut self) {
+    pub(super) fn drive_directory_jobs(&mut self) {
         while !self.is_shutting_down() {
-            let job = self.lifecycle.keeper.job.take();
+            let job = self.lifecycle.directory_jobs.job.take();
             let Some(mut job) = job.or_else(|| self.next_job()) else {
                 return;
             };
             if self.advance_job(&mut job) {
-                self.lifecycle.keeper.job = Some(job);
+                self.lifecycle.directory_jobs.job = Some(job);
                 return;
             }
             self.end_job(job);
@@ -142,7 +142,7 @@ impl Shard {
         }
         while job.asked.is_none() {
             let is_writing = matches!(job.steps.front(), Some(Step::WriteDump));
-            if self.lifecycle.keeper.is_disk_busy && !is_writing {
+            if self.lifecycle.directory_jobs.is_disk_busy && !is_writing {
                 return true;
             }
             let Some(step) = job.steps.pop_front() else {
@@ -165,7 +165,7 @@ impl Shard {
         match step {
             Step::All(phase) => self.ask_all_for(job, Some(phase)),
             Step::Snapshots => self.ask_all_for(job, None),
-            Step::File(file, action) => self.lifecycle.keeper.start(&file, action),
+            Step::File(file, action) => self.lifecycle.directory_jobs.start(&file, action),
             Step::BeginDump => return Ok((!self.begin_dump(job)?).then_some(step)),
             Step::WriteDump => return Ok((!self.write_dump(job)).then_some(step)),
             Step::RetireLog => job.prepend(files::retirement(&self.claim_directory()?)),
@@ -183,7 +183,7 @@ impl Shard {
     /// Replaces a failed job's remaining steps by those that undo it. If one of these fails too, the job just ends.
     fn fail_job(&mut self, job: &mut Job, fault: String) {
         job.dump = None;
-        let is_log_on = job.request == KeepRequest::Log(true);
+        let is_log_on = job.request == DirectoryRequest::Log(true);
         if job.fault.is_some() || (is_log_on && !self.durability.saves_dumps()) {
             tracing::warn!("Cleaning up the data directory: {fault}");
             job.steps.retain(|step| matches!(step, Step::All(_)));
@@ -199,7 +199,7 @@ impl Shard {
 
     fn end_job(&mut self, job: Job) {
         let error = match (job.request, &job.fault) {
-            (KeepRequest::Log(is_on), None) => {
+            (DirectoryRequest::Log(is_on), None) => {
                 tracing::info!("The log is switched {}", if is_on { "on" } else { "off" });
                 if is_on && !self.env.settings().persistence.save.is_empty() {
                     tracing::warn!(
@@ -209,24 +209,26 @@ impl Shard {
                 self.publish_admission();
                 None
             }
-            (KeepRequest::Log(_), Some(fault)) => {
+            (DirectoryRequest::Log(_), Some(fault)) => {
                 tracing::error!("The log cannot be switched on: {fault}");
                 let reason = format!("Unable to turn on AOF: {fault}");
                 Some(kevy_config::live::failed("appendonly", &reason))
             }
-            (KeepRequest::Save, _) => {
+            (DirectoryRequest::Save, _) => {
                 self.note_saved(&job);
                 job.fault.as_ref().map(|_| ErrorReply::text("ERR"))
             }
-            (KeepRequest::Shutdown { is_forced }, _) => self.end_last_save(&job, is_forced),
+            (DirectoryRequest::Shutdown { is_forced }, _) => self.end_last_save(&job, is_forced),
         };
         for caller in job.callers {
             self.reply(caller, error.clone().map_or(Answer::Done, Answer::Failed));
         }
-        if job.request == KeepRequest::Log(true) {
-            for (caller, wish) in std::mem::take(&mut self.lifecycle.keeper.followers) {
+        if job.request == DirectoryRequest::Log(true) {
+            for (caller, role_request) in
+                std::mem::take(&mut self.lifecycle.directory_jobs.followers)
+            {
                 match &error {
-                    None => self.change_role(caller, &wish),
+                    None => self.change_role(caller, &role_request),
                     Some(_) => self.refuse_caller(caller, "ERR replication needs the log, which cannot be switched on. Check server logs"),
                 }
             }
@@ -234,16 +236,16 @@ impl Shard {
     }
 
     /// An operation of a job has ended.
-    pub(super) fn handle_keeper_disk(&mut self, result: &DiskResult) {
-        self.lifecycle.keeper.is_disk_busy = false;
+    pub(super) fn handle_directory_job_disk(&mut self, result: &DiskResult) {
+        self.lifecycle.directory_jobs.is_disk_busy = false;
         if let Err(fault) = result
-            && let Some(mut job) = self.lifecycle.keeper.job.take()
+            && let Some(mut job) = self.lifecycle.directory_jobs.job.take()
         {
             let dir = &self.env.settings().server.dir;
             self.fail_job(&mut job, format!("data directory {dir}: {fault}"));
-            self.lifecycle.keeper.job = Some(job);
+            self.lifecycle.directory_jobs.job = Some(job);
         }
-        self.drive_keeper();
+        self.drive_directory_jobs();
     }
 
     /// Begins a dump of a moment at which no command is at work, and counts the changes that it holds.

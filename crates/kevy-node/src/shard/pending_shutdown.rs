@@ -6,7 +6,7 @@
 use super::Shard;
 use crate::base::Caller;
 use crate::election::{Elector, Succession};
-use crate::exec::{Answer, ControlMessage, KeepRequest};
+use crate::exec::{Answer, ControlMessage, DirectoryRequest};
 use crate::replication::Replication;
 use kevy_proto::ids::{ShardId, TransactionId};
 use kevy_proto::resp::ErrorReply;
@@ -22,7 +22,7 @@ const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A shutdown that waits for replicas, on shard 0.
 #[derive(Debug)]
-pub(super) struct Departure {
+pub(super) struct PendingShutdown {
     /// Tells this shutdown's reports from those of an aborted one.
     id: TransactionId,
     began: Instant,
@@ -53,7 +53,7 @@ impl Shard {
     pub(super) fn request_shutdown(&mut self) {
         if self.durability.has_save_points(&self.env) && !self.lifecycle.stop_flags.must_not_wait {
             if self.env.id() == ShardId(0) {
-                self.request_job(KeepRequest::Shutdown { is_forced: false }, None);
+                self.request_job(DirectoryRequest::Shutdown { is_forced: false }, None);
                 self.handle_local();
             }
         } else if !self.may_have_replicas() || self.lifecycle.stop_flags.must_not_wait {
@@ -65,28 +65,31 @@ impl Shard {
                 self.handle_local();
             }
         } else if self.env.id() == ShardId(0) {
-            self.depart(None);
+            self.begin_shutdown(None);
             self.handle_local();
         }
     }
 
     /// Shuts the process down once its replicas allow it. `caller` is answered then, or when the shutdown is aborted.
-    pub(super) fn depart(&mut self, caller: Option<Caller>) {
+    pub(super) fn begin_shutdown(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
-        let is_new = self.lifecycle.departure.is_none();
-        let departure = self.lifecycle.departure.get_or_insert(Departure {
-            id,
-            began: now,
-            until: now + timeout,
-            next_round: now,
-            rounds: 0,
-            awaited: 0,
-            is_replica_behind: false,
-            progress_at: now,
-            callers: Vec::new(),
-        });
-        departure.callers.extend(caller);
+        let is_new = self.lifecycle.pending_shutdown.is_none();
+        let pending_shutdown = self
+            .lifecycle
+            .pending_shutdown
+            .get_or_insert(PendingShutdown {
+                id,
+                began: now,
+                until: now + timeout,
+                next_round: now,
+                rounds: 0,
+                awaited: 0,
+                is_replica_behind: false,
+                progress_at: now,
+                callers: Vec::new(),
+            });
+        pending_shutdown.callers.extend(caller);
         if !is_new {
             return;
         }
@@ -96,37 +99,37 @@ impl Shard {
                 "Waiting for replicas before shutting down, for at most {} s",
                 timeout.as_secs()
             );
-            self.drive_departure();
+            self.drive_pending_shutdown();
         } else {
-            self.end_departure();
+            self.end_pending_shutdown();
         }
     }
 
     /// Begins the next round, or gives up. Part of the cron.
-    pub(super) fn drive_departure(&mut self) {
+    pub(super) fn drive_pending_shutdown(&mut self) {
         let (shards, now, is_overtaken) = (
             self.shards(),
             self.env.now().monotonic,
             self.is_shutting_down(),
         );
-        let Some(departure) = &mut self.lifecycle.departure else {
+        let Some(pending_shutdown) = &mut self.lifecycle.pending_shutdown else {
             return;
         };
         if is_overtaken {
-            return self.end_departure();
+            return self.end_pending_shutdown();
         }
-        if now >= departure.until {
+        if now >= pending_shutdown.until {
             tracing::warn!(
                 "shutdown-timeout is over before replicas caught up or took over: the latest writes may exist only in this server's data directory"
             );
-            return self.end_departure();
+            return self.end_pending_shutdown();
         }
         self.lifecycle.next_cron = self.lifecycle.next_cron.min(now + ROUND_INTERVAL);
-        if departure.awaited == 0 && now >= departure.next_round {
-            departure.next_round = now + ROUND_INTERVAL;
-            departure.rounds += 1;
-            (departure.awaited, departure.is_replica_behind) = (shards, false);
-            let message = ControlMessage::PrepareShutdown(departure.id);
+        if pending_shutdown.awaited == 0 && now >= pending_shutdown.next_round {
+            pending_shutdown.next_round = now + ROUND_INTERVAL;
+            pending_shutdown.rounds += 1;
+            (pending_shutdown.awaited, pending_shutdown.is_replica_behind) = (shards, false);
+            let message = ControlMessage::PrepareShutdown(pending_shutdown.id);
             self.broadcast_control(message);
         }
     }
@@ -147,30 +150,30 @@ impl Shard {
         let is_behind = is_behind
             || of_redis
                 .iter()
-                .any(|of| of.state != "online" || of.lag_bytes > 0)
+                .any(|replica| replica.state != "online" || replica.lag_bytes > 0)
             || self
                 .control()
-                .is_some_and(|of| of.state().is_follower_behind());
+                .is_some_and(|control| control.state().is_follower_behind());
         self.send_control(ShardId(0), ControlMessage::ShutdownPrepared(id, is_behind));
     }
 
     /// A shard has reported.
     pub(super) fn note_shutdown_prepared(&mut self, id: TransactionId, is_replica_behind: bool) {
-        let Some(departure) = self
+        let Some(pending_shutdown) = self
             .lifecycle
-            .departure
+            .pending_shutdown
             .as_mut()
-            .filter(|departure| departure.id == id)
+            .filter(|pending_shutdown| pending_shutdown.id == id)
         else {
             return;
         };
-        departure.awaited -= 1;
-        departure.is_replica_behind |= is_replica_behind;
+        pending_shutdown.awaited -= 1;
+        pending_shutdown.is_replica_behind |= is_replica_behind;
         // The first round only pauses writes, so its answers about replicas may be out of date.
-        if departure.awaited > 0 || departure.rounds < 2 {
+        if pending_shutdown.awaited > 0 || pending_shutdown.rounds < 2 {
             return;
         }
-        let (began, is_behind) = (departure.began, departure.is_replica_behind);
+        let (began, is_behind) = (pending_shutdown.began, pending_shutdown.is_replica_behind);
         if let Some(control) = self
             .scopes
             .as_mut()
@@ -178,9 +181,11 @@ impl Shard {
         {
             let now = self.env.clock();
             if is_behind || control.member().resign(now) {
-                departure.progress_at = now;
+                pending_shutdown.progress_at = now;
             }
-            if control.state().awaits_successor() && now < departure.progress_at + SUCCESSOR_WAIT {
+            if control.state().awaits_successor()
+                && now < pending_shutdown.progress_at + SUCCESSOR_WAIT
+            {
                 return;
             }
         }
@@ -199,27 +204,28 @@ impl Shard {
                         .replication
                         .as_deref()
                         .is_some_and(Replication::is_changing) => {}
-            Succession::Impossible | Succession::Complete => self.end_departure(),
+            Succession::Impossible | Succession::Complete => self.end_pending_shutdown(),
         }
     }
 
-    fn end_departure(&mut self) {
+    fn end_pending_shutdown(&mut self) {
         self.shut_all_down();
         for caller in self
             .lifecycle
-            .departure
+            .pending_shutdown
             .take()
             .into_iter()
-            .flat_map(|departure| departure.callers)
+            .flat_map(|pending_shutdown| pending_shutdown.callers)
         {
             self.reply(caller, Answer::Done);
         }
     }
 
     /// `SHUTDOWN ABORT`. A handover that has begun goes on.
-    pub(super) fn abort_departure(&mut self) -> Answer {
+    pub(super) fn abort_pending_shutdown(&mut self) -> Answer {
         let is_too_late = self.is_shutting_down();
-        let Some(departure) = self.lifecycle.departure.take_if(|_| !is_too_late) else {
+        let Some(pending_shutdown) = self.lifecycle.pending_shutdown.take_if(|_| !is_too_late)
+        else {
             return Answer::Failed(ErrorReply::text("ERR No shutdown in progress."));
         };
         tracing::warn!("Shutdown manually aborted");
@@ -228,7 +234,7 @@ impl Shard {
         self.drive_scopes();
         self.broadcast_control(ControlMessage::ShutdownAborted);
         self.lifecycle.stop_flags.is_aborted = true;
-        for caller in departure.callers {
+        for caller in pending_shutdown.callers {
             self.refuse_caller(caller, "ERR Errors trying to SHUTDOWN. Check logs.");
         }
         Answer::Done

@@ -5,19 +5,19 @@ use super::{Context, Elector};
 
 impl Elector {
     /// Decides whether this member is to be silent.
-    pub(super) fn drive_sickness(&mut self, cx: &Context<'_>, is_sick: bool) {
+    pub(super) fn drive_health(&mut self, cx: &Context<'_>, is_unhealthy: bool) {
         // One more round of heartbeats announces the fault, so that the others test their own
         // disks.
-        let was_sick = self.members().is_sick(self.members().own());
-        self.group.set_sick(is_sick);
+        let was_unhealthy = self.members().is_unhealthy(self.members().own());
+        self.group.set_unhealthy(is_unhealthy);
         let members = self.members();
         // Once silent, the primary also waits for members that restart: a single heartbeat would
         // bind them to it again.
         let is_healthy = |index: &usize| {
-            !members.is_sick(*index) && (self.is_yielding || !members.is_down(*index))
+            !members.is_unhealthy(*index) && (self.is_yielding || !members.is_down(*index))
         };
-        let is_yielding = was_sick
-            && is_sick
+        let is_yielding = was_unhealthy
+            && is_unhealthy
             && self.leads()
             && members
                 .quorum()

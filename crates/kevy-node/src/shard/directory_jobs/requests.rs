@@ -3,8 +3,8 @@
 use super::{Job, Step, phases};
 use crate::base::Caller;
 use crate::durability::DataDirectory;
-use crate::exec::{Answer, KeepPhase, KeepRequest};
-use crate::replication::RoleWish;
+use crate::exec::{Answer, DirectoryPhase, DirectoryRequest};
+use crate::replication::RoleRequest;
 use crate::shard::Shard;
 use kevy_config::live::failed;
 use kevy_proto::ids::ShardId;
@@ -23,42 +23,50 @@ impl Shard {
     }
 
     /// Queues a save or a log switch on shard 0. `caller` gets its result.
-    pub(in crate::shard) fn request_job(&mut self, request: KeepRequest, caller: Option<Caller>) {
+    pub(in crate::shard) fn request_job(
+        &mut self,
+        request: DirectoryRequest,
+        caller: Option<Caller>,
+    ) {
         let is_shutting_down = self.is_shutting_down();
-        let keeper = &mut self.lifecycle.keeper;
+        let directory_jobs = &mut self.lifecycle.directory_jobs;
         match caller {
             Some(caller) if is_shutting_down => {
                 return self.refuse_caller(caller, "ERR The server is shutting down");
             }
-            Some(caller) if keeper.waiting.len() >= WAITING_JOBS => {
+            Some(caller) if directory_jobs.waiting.len() >= WAITING_JOBS => {
                 return self.refuse_caller(caller, "ERR too many clients wait for a save");
             }
-            None if keeper.waiting.contains(&(request, None)) => return,
-            Some(_) | None => keeper.waiting.push_back((request, caller)),
+            None if directory_jobs.waiting.contains(&(request, None)) => return,
+            Some(_) | None => directory_jobs.waiting.push_back((request, caller)),
         }
         // The save before a shutdown supersedes a background save that no client waits for.
-        if matches!(request, KeepRequest::Shutdown { .. }) {
+        if matches!(request, DirectoryRequest::Shutdown { .. }) {
             let is_needless = |job: &mut Job| job.callers.is_empty() && job.dump.is_some();
-            keeper
+            directory_jobs
                 .job
-                .take_if(|job| job.request == KeepRequest::Save && is_needless(job));
+                .take_if(|job| job.request == DirectoryRequest::Save && is_needless(job));
         }
-        self.drive_keeper();
+        self.drive_directory_jobs();
     }
 
     /// A server with save points is meant to keep its data. It switches its log on to become a replica, as it does at a start.
-    pub(in crate::shard) fn change_role_with_log(&mut self, caller: Caller, wish: &RoleWish) {
-        let followers = &mut self.lifecycle.keeper.followers;
-        match wish {
-            RoleWish::Lead if followers.is_empty() => self.reply(caller, Answer::Done),
+    pub(in crate::shard) fn change_role_with_log(
+        &mut self,
+        caller: Caller,
+        role_request: &RoleRequest,
+    ) {
+        let followers = &mut self.lifecycle.directory_jobs.followers;
+        match role_request {
+            RoleRequest::Lead if followers.is_empty() => self.reply(caller, Answer::Done),
             _ if followers.len() >= WAITING_JOBS => {
                 self.refuse_caller(caller, "ERR too many clients wait for the log");
             }
-            RoleWish::Lead | RoleWish::Follow { .. } => {
-                followers.push((caller, wish.clone()));
-                self.request_job(KeepRequest::Log(true), None);
+            RoleRequest::Lead | RoleRequest::Follow { .. } => {
+                followers.push((caller, role_request.clone()));
+                self.request_job(DirectoryRequest::Log(true), None);
             }
-            RoleWish::FailOver { .. } | RoleWish::Abort | RoleWish::Decided => {
+            RoleRequest::FailOver { .. } | RoleRequest::Abort | RoleRequest::Decided => {
                 self.refuse_caller(caller, "ERR FAILOVER requires connected replicas.");
             }
         }
@@ -66,8 +74,8 @@ impl Shard {
 
     pub(super) fn next_job(&mut self) -> Option<Job> {
         loop {
-            let (request, caller) = self.lifecycle.keeper.waiting.pop_front()?;
-            if request == KeepRequest::Log(false) && self.replication.is_some() {
+            let (request, caller) = self.lifecycle.directory_jobs.waiting.pop_front()?;
+            if request == DirectoryRequest::Log(false) && self.replication.is_some() {
                 let reason = "replication needs the log, and this server replicates or has done so since its start; restart it without the log";
                 if let Some(caller) = caller {
                     self.reply(caller, Answer::Failed(failed("appendonly", reason)));
@@ -87,29 +95,29 @@ impl Shard {
         }
     }
 
-    fn plan_job(&mut self, request: KeepRequest) -> VecDeque<Step> {
+    fn plan_job(&mut self, request: DirectoryRequest) -> VecDeque<Step> {
         match (request, self.durability.saves_dumps()) {
-            (KeepRequest::Save, true) => self.steps_of_save().into(),
-            (KeepRequest::Shutdown { .. }, true) => {
-                let pause = [Step::All(KeepPhase::Pause)].into_iter();
+            (DirectoryRequest::Save, true) => self.steps_of_save().into(),
+            (DirectoryRequest::Shutdown { .. }, true) => {
+                let pause = [Step::All(DirectoryPhase::Pause)].into_iter();
                 pause.chain(self.steps_of_save()).collect()
             }
-            (KeepRequest::Log(true), true) => [Step::PlanLog].into(),
-            (KeepRequest::Log(false), false) => {
+            (DirectoryRequest::Log(true), true) => [Step::PlanLog].into(),
+            (DirectoryRequest::Log(false), false) => {
                 self.durability.saving().is_logged.store(false, SeqCst);
                 phases::end_of_log().collect()
             }
-            (KeepRequest::Log(false), true) | (_, false) => VecDeque::new(),
+            (DirectoryRequest::Log(false), true) | (_, false) => VecDeque::new(),
         }
     }
 
     /// Begins a save if a save point is reached. Part of the cron.
     pub(in crate::shard) fn save_if_due(&mut self) {
-        let (keeper, now) = (&self.lifecycle.keeper, self.env.now());
+        let (directory_jobs, now) = (&self.lifecycle.directory_jobs, self.env.now());
         if self.env.id() != ShardId(0)
             || !self.durability.has_save_points(&self.env)
-            || keeper.is_busy()
-            || now.monotonic < keeper.retry_at
+            || directory_jobs.is_busy()
+            || now.monotonic < directory_jobs.retry_at
         {
             return;
         }
@@ -126,7 +134,7 @@ impl Shard {
         }
         self.stores.release();
         if changes.saturating_sub(status.changes_saved) >= least {
-            self.request_job(KeepRequest::Save, None);
+            self.request_job(DirectoryRequest::Save, None);
         }
     }
 }

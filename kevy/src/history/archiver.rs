@@ -22,7 +22,7 @@ const MOST_THREADS: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 /// Keeps the history until it is dropped.
-pub(crate) struct Keeper {
+pub(crate) struct Archiver {
     work: Arc<Work>,
     thread: Option<JoinHandle<()>>,
 }
@@ -34,7 +34,7 @@ struct Work {
     is_compressing: AtomicBool,
 }
 
-impl Keeper {
+impl Archiver {
     pub(crate) fn start(directory: &Path) -> io::Result<Self> {
         let (wake, woken) = sync_channel(1);
         let archive = Arc::new(Archive::new(move || _ = wake.try_send(())));
@@ -58,7 +58,7 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Archiver {
     /// A busy machine may not run the compressing thread for long, so only the other one is awaited.
     fn drop(&mut self) {
         self.work.is_stopped.store(true, SeqCst);
@@ -79,8 +79,10 @@ impl Work {
         while !self.is_stopped.load(SeqCst) {
             let space = rustix::fs::statvfs(&self.directory)
                 .ok()
-                .filter(|of| of.f_blocks > 0);
-            let free_bytes = space.map_or(u64::MAX, |of| of.f_bavail.saturating_mul(of.f_frsize));
+                .filter(|space| space.f_blocks > 0);
+            let free_bytes = space.map_or(u64::MAX, |space| {
+                space.f_bavail.saturating_mul(space.f_frsize)
+            });
             let trimmed = at_once(
                 self.archive
                     .trim(&mut disk, size_of, free_bytes, time::now()),

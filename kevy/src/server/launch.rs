@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 /// What a shard takes along to its executor.
-pub(super) struct Seat {
+pub(super) struct ShardLaunch {
     parts: HostParts,
     pub(super) config: ShardConfig,
     pub(super) group: GroupMemory,
@@ -48,14 +48,14 @@ pub(super) struct Seat {
 /// A shard's poller, and its view of the others.
 type Poller = (Poll, Idleness);
 
-pub(super) fn seats(
+pub(super) fn launches(
     settings: &Arc<Settings>,
     common: &Common,
     plan: &Plan,
     (ports, gauges, polls): (Vec<MeshPort<Message>>, Vec<Gauge>, Vec<Poller>),
     mut listeners: ListenersByShard,
     doorbells: &Arc<[Doorbell]>,
-) -> Vec<Seat> {
+) -> Vec<ShardLaunch> {
     share_with_first(&mut listeners);
     let clock = HostClock::start();
     let count = ConnectionCount::default();
@@ -64,7 +64,7 @@ pub(super) fn seats(
     let mut balancers = Balancer::for_shards(bells).into_iter();
     let links = Balancer::for_shards(ports.iter().map(MeshPort::bell));
     let segment = Arc::default();
-    let mut seats = Vec::with_capacity(ports.len());
+    let mut launches = Vec::with_capacity(ports.len());
     let replication = ReplicationConfig {
         replica_id: format!("{:016x}", HostEntropy.next_u64()),
         branch: u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64()),
@@ -74,7 +74,7 @@ pub(super) fn seats(
     for ((id, (((mesh, gauge), (poll, idleness)), links)), listeners) in
         (0..).zip(ends).zip(listeners)
     {
-        seats.push(Seat {
+        launches.push(ShardLaunch {
             parts: HostParts {
                 runtime: common.runtime,
                 poll,
@@ -115,10 +115,10 @@ pub(super) fn seats(
             board: common.board.clone(),
         });
     }
-    seats
+    launches
 }
 
-impl Seat {
+impl ShardLaunch {
     /// Starts the shard's executor. The shard says `ready` once it serves.
     pub(super) fn start(self, ready: Sender<()>) -> Result<Running, StartError> {
         let id = self.config.id;

@@ -10,14 +10,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 /// Lets the shard serve its clients while a script is slow.
-pub(super) fn attend<H: Host + 'static>(
+pub(super) fn serve_while_busy<H: Host + 'static>(
     shard: &mut Shard,
     host: &Rc<RefCell<H>>,
     pending: &Pending,
 ) {
     let (host, pending) = (Rc::clone(host), Rc::clone(pending));
     let mut buffer = Vec::new();
-    shard.set_attendant(move |shard| {
+    shard.set_busy_handler(move |shard| {
         // The buffer is allocated only now, since most shards never meet a slow script.
         buffer.resize(READ_BUFFER_BYTES, 0);
         // The session that runs the script is not in the table, so it stays queued for output until it returns.
@@ -39,7 +39,7 @@ pub(super) fn attend<H: Host + 'static>(
         let mut events: Vec<Event> = pending.borrow_mut().drain(..).collect();
         host.borrow_mut().poll_events(&mut events);
         for event in events {
-            let later = attend_to(shard, &host, event, &mut buffer);
+            let later = handle_while_busy(shard, &host, event, &mut buffer);
             pending.borrow_mut().extend(later);
         }
         shard.review_deferred();
@@ -60,7 +60,7 @@ pub(super) fn attend<H: Host + 'static>(
 }
 
 /// Handles an event during a slow script. Returns the event if it must wait for the script's end.
-fn attend_to<H: Host>(
+fn handle_while_busy<H: Host>(
     shard: &mut Shard,
     host: &RefCell<H>,
     event: Event,

@@ -2,7 +2,7 @@
 
 use super::{Job, Step};
 use crate::durability::{Dump, Listing, SWITCHED_FILE, UNFINISHED_FILE};
-use crate::exec::{Answer, KeepPhase, KeepRequest};
+use crate::exec::{Answer, DirectoryPhase, DirectoryRequest};
 use crate::shard::Shard;
 use bytes::Bytes;
 use kevy_log::{DiskAction, Files, LAYOUT_FILE, Layout, TEMPORARY_SUFFIX, is_shard_file};
@@ -94,8 +94,8 @@ impl Shard {
         // In another server's directory the file may be that server's.
         let is_ours = self.claim_directory().is_ok();
         let mut steps = VecDeque::from_iter(is_ours.then(|| remove(&self.temporary_file())));
-        if job.request == (KeepRequest::Shutdown { is_forced: false }) {
-            steps.push_back(Step::All(KeepPhase::Resume));
+        if job.request == (DirectoryRequest::Shutdown { is_forced: false }) {
+            steps.push_back(Step::All(DirectoryPhase::Resume));
         }
         steps
     }
@@ -107,7 +107,7 @@ impl Shard {
         status.lock().running_since.get_or_insert(now);
         self.claim_directory()?;
         let Some((dump, changes)) = self.dump_now() else {
-            self.lifecycle.keeper.retry_at = now + RETRY_AFTER_CHANGE;
+            self.lifecycle.directory_jobs.retry_at = now + RETRY_AFTER_CHANGE;
             return Ok(false);
         };
         job.changes = changes;
@@ -137,12 +137,12 @@ impl Shard {
                 file.unwritten.append(&mut bytes);
             }
         }
-        if !self.lifecycle.keeper.is_disk_busy && !file.unwritten.is_empty() {
+        if !self.lifecycle.directory_jobs.is_disk_busy && !file.unwritten.is_empty() {
             let (offset, bytes) = (file.offset, std::mem::take(&mut file.unwritten));
             file.offset += bytes.len() as u64;
             let (name, bytes) = (self.temporary_file(), bytes.into());
-            let keeper = &mut self.lifecycle.keeper;
-            keeper.start(&name, DiskAction::Write { offset, bytes });
+            let directory_jobs = &mut self.lifecycle.directory_jobs;
+            directory_jobs.start(&name, DiskAction::Write { offset, bytes });
         }
         let is_done = |file: &mut DumpFile| file.dump.is_complete() && file.unwritten.is_empty();
         job.dump.take_if(is_done).is_some()
@@ -159,7 +159,7 @@ impl Shard {
         status.has_failed = job.fault.is_some();
         if let Some(fault) = &job.fault {
             tracing::error!("Saving {} failed: {fault}", self.dump_file());
-            self.lifecycle.keeper.retry_at = now.monotonic + RETRY_AFTER_FAILURE;
+            self.lifecycle.directory_jobs.retry_at = now.monotonic + RETRY_AFTER_FAILURE;
         } else {
             tracing::info!("DB saved on disk: {}", self.dump_file());
             status.last_save_seconds = now.unix.0 / 1000;
@@ -182,9 +182,11 @@ impl Shard {
             return Some(ErrorReply::text(text));
         }
         self.shut_all_down();
-        for (request, caller) in std::mem::take(&mut self.lifecycle.keeper.waiting) {
+        for (request, caller) in std::mem::take(&mut self.lifecycle.directory_jobs.waiting) {
             match (request, caller) {
-                (KeepRequest::Shutdown { .. }, Some(caller)) => self.reply(caller, Answer::Done),
+                (DirectoryRequest::Shutdown { .. }, Some(caller)) => {
+                    self.reply(caller, Answer::Done)
+                }
                 (_, Some(caller)) => self.refuse_caller(caller, "ERR The server is shutting down"),
                 (_, None) => {}
             }
@@ -197,11 +199,11 @@ impl Shard {
         let listing = self.claim_directory()?;
         let names = listing.names.iter();
         let newest = names.filter_map(|name| Files::generation_of(name)).max();
-        let keeper = &mut self.lifecycle.keeper;
+        let directory_jobs = &mut self.lifecycle.directory_jobs;
         // Generation 1 is that of a log with which the process may have started.
-        let last = keeper.generation.max(newest.unwrap_or(0)).max(1);
-        keeper.generation = last.saturating_add(1);
-        let (generation, run) = (keeper.generation, self.env.rng().next_u64());
+        let last = directory_jobs.generation.max(newest.unwrap_or(0)).max(1);
+        directory_jobs.generation = last.saturating_add(1);
+        let (generation, run) = (directory_jobs.generation, self.env.rng().next_u64());
         let layout = Layout {
             generation,
             shards: 1,
@@ -210,7 +212,7 @@ impl Shard {
         Ok(vec![
             create(UNFINISHED_FILE),
             create(SWITCHED_FILE),
-            Step::All(KeepPhase::BeginLog { generation, run }),
+            Step::All(DirectoryPhase::BeginLog { generation, run }),
             // The snapshot comes after all shards have begun to log, since any of them can write to any store.
             Step::Snapshots,
             Step::File(LAYOUT_FILE.into(), DiskAction::Replace(layout.into())),

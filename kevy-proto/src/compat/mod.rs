@@ -1,0 +1,3 @@
+//! Released items that kevy itself no longer uses.
+
+mod names;
