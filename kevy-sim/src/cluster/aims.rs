@@ -237,6 +237,20 @@ impl Troubles {
         let spans = self.in_percent(115, 220);
         let until = self.down_afters(spans);
         self.stop(sim, primary, until);
+        // With a partition, the old replies are all that the primary reads when it resumes.
+        if self.rng.below(3) > 0 {
+            let (now, others) = (sim.elapsed(), self.all_but(primary));
+            self.remedies.extend([
+                (
+                    now + self.down_afters(0.5),
+                    Remedy::Partition(primary, others),
+                ),
+                (
+                    now + self.down_afters(spans + 1.0),
+                    Remedy::Mend(primary, others, 0),
+                ),
+            ]);
+        }
     }
 
     fn crash_voters(&mut self, sim: &mut World, primary: usize) {
