@@ -410,3 +410,58 @@ fn the_history_ends_where_the_log_was_switched_off() {
         "a"
     );
 }
+
+#[test]
+fn a_full_sync_survives_a_crash_and_is_saved_as_received_with_equal_threads() {
+    let primary = Spec::threads(2).durable().start();
+    let mut writer = primary.connect();
+    writer.run("DEBUG POPULATE 100000");
+    writer.run("HSET hash a 1 b 2");
+    for threads in [2, 3] {
+        let mut replica = Spec::threads(threads).durable().start();
+        let mut reader = replica.connect();
+        reader.run("SET old 1");
+        reader.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        for _ in 0..2 {
+            writer.run("INCR counter");
+            let expected = writer.run("GET counter");
+            poll(|| (reader.run("GET counter") == expected).then_some(())).unwrap();
+        }
+        let log = replica.process().stderr();
+        assert!(
+            log.contains(&format!("saved_as_received={}", threads == 2)),
+            "{log}"
+        );
+        let expected = writer.run("DEBUG DIGEST");
+        let copy = restored(replica.directory(), &["--until", &now()]);
+        assert_eq!(copy.connect().run("DEBUG DIGEST"), expected);
+        assert_eq!(reader.run("REPLICAOF NO ONE"), Reply::ok());
+        let restarted = Spec::threads(threads)
+            .durable()
+            .start_in(replica.stop(Signal::KILL).1);
+        assert_eq!(restarted.connect().run("DEBUG DIGEST"), expected);
+    }
+}
+
+#[test]
+fn check_fails_on_a_damaged_file_of_the_history() {
+    let server = Spec::threads(2).durable().start();
+    server.connect().run("SET key 1");
+    server.connect().run("SAVE");
+    poll(|| {
+        (files(server.directory(), "zst").len() == 2
+            && files(server.directory(), "kept").len() == 1)
+            .then_some(())
+    })
+    .unwrap();
+    let (_, directory) = server.stop(Signal::TERM);
+    let check = || run_kevy(&["check", text(directory.path())], &[]);
+    assert_eq!(check().code, Some(0));
+    let (path, bytes) = files(directory.path(), "zst").pop_last().unwrap();
+    fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
+    let ended = check();
+    assert!(
+        ended.code == Some(1) && ended.stdout.contains("compressed data is damaged"),
+        "{ended:?}"
+    );
+}
