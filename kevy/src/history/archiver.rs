@@ -122,7 +122,7 @@ impl Work {
         let work = || {
             self.compress_each(std::iter::from_fn(|| {
                 segments.iter().nth_back(taken.fetch_add(1, SeqCst))
-            }))
+            }));
         };
         std::thread::scope(|scope| {
             // A new thread inherits the scheduling class. If it cannot start, the others do its share.

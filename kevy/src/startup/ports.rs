@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn only_a_replica_starts_when_its_default_replication_ports_are_taken() {
         let (mut settings, listeners) = bound(2, |settings| {
-            settings.replication.role = ReplicationRole::Primary
+            settings.replication.role = ReplicationRole::Primary;
         });
         let all = listeners.into_iter().flatten();
         let _taken: Vec<_> = all

@@ -382,7 +382,7 @@ impl Keyspace {
         for (database, key) in self.keys_where(|_, _| true) {
             let access = Access::Frequency(FIRST_COUNT);
             self.in_database(database, |keyspace| {
-                keyspace.restore_access(&key, access, now)
+                keyspace.restore_access(&key, access, now);
             });
         }
     }

@@ -40,7 +40,7 @@ impl Keyspace {
         let entries = self.cancel_incoming_stagings(&mut head);
         for database in self.databases() {
             self.in_database(database, |keyspace| {
-                keyspace.begin_database_snapshot(extras)
+                keyspace.begin_database_snapshot(extras);
             });
         }
         self.capture = Some(Box::new(Capture {

@@ -55,7 +55,7 @@ impl Keyspace {
         }
         self.stats.evicted += 1;
         effects.in_database(self.database, |effects| {
-            effects.emit(&[b"DEL", entry.key()])
+            effects.emit(&[b"DEL", entry.key()]);
         });
         self.note_event(EventClasses::EVICTED, "evicted", entry.key());
         self.discard(entry);
@@ -317,7 +317,7 @@ mod tests {
     fn a_small_idle_database_is_evicted_before_a_large_busy_one() {
         let mut keyspace = Keyspace::new(7);
         keyspace.in_database(3, |keyspace| {
-            fill(keyspace, "unused", 4_000, Expiry::Never, 1)
+            fill(keyspace, "unused", 4_000, Expiry::Never, 1);
         });
         fill(&mut keyspace, "busy", 10_000, Expiry::Never, 8);
         let left = left_after(&mut keyspace, EvictionPolicy::AllKeysLru, 2_000, "busy");

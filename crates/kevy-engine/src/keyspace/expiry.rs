@@ -245,7 +245,7 @@ impl Keyspace {
         if let Some(entry) = self.unlink(hash, place) {
             self.stats.expired += 1;
             effects.in_database(self.database, |effects| {
-                effects.emit(&[b"DEL", entry.key()])
+                effects.emit(&[b"DEL", entry.key()]);
             });
             self.note_event(EventClasses::EXPIRED, "expired", entry.key());
             self.discard(entry);

@@ -74,7 +74,7 @@ impl Shard {
             self.handle_read(&result);
         } else if task == DiskTask::Ballot && !self.env.elects() {
             self.with_replication(|replication, cx| {
-                replication.handle_upstream_file(cx.env, &result)
+                replication.handle_upstream_file(cx.env, &result);
             });
         } else if task == DiskTask::Ballot {
             self.with_elector(|elector, cx| elector.handle_ballot(cx.env, &result));

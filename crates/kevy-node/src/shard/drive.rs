@@ -125,8 +125,7 @@ struct Driver {
     release_at: Option<Instant>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
-    /// Connections that the host wants on another shard. Empty between uses; kept to reuse the
-    /// allocation.
+    /// Connections that the host wants on another shard. Empty between uses; kept to reuse the allocation.
     leaving: Vec<Slot>,
     has_work_left: bool,
     /// Operations on files that have not ended.

@@ -312,7 +312,7 @@ impl Shard {
         } else {
             self.ensure_replication();
             self.with_replication(|replication, cx| {
-                replication.request_role(cx.env, caller, role_request)
+                replication.request_role(cx.env, caller, role_request);
             });
         }
     }

@@ -58,16 +58,16 @@ fn commands_go_to_the_owner_of_their_key() {
 fn moved_changes_the_owner_and_asks_for_the_topology() {
     let mut router = router();
     let call = set();
-    let mut routed = router.begin_call(&call);
+    let mut in_flight = router.begin_call(&call);
     assert!(
         router
-            .arrive(&mut routed, error("MOVED 12182 h:3"))
+            .arrive(&mut in_flight, error("MOVED 12182 h:3"))
             .is_none()
     );
-    assert_eq!(routed.target(), &address(3));
-    assert!(routed.take_refresh() && !routed.take_refresh());
+    assert_eq!(in_flight.target(), &address(3));
+    assert!(in_flight.take_refresh() && !in_flight.take_refresh());
     assert_eq!(router.begin_call(&call).target(), &address(3));
-    let end = router.arrive(&mut routed, Ok(Reply::OK));
+    let end = router.arrive(&mut in_flight, Ok(Reply::OK));
     assert!(matches!(end, Some(Ok(Reply::Simple(_)))));
 }
 
@@ -75,16 +75,20 @@ fn moved_changes_the_owner_and_asks_for_the_topology() {
 fn an_ask_redirect_applies_to_one_request_only() {
     let mut router = router();
     let call = set();
-    let mut routed = router.begin_call(&call);
-    assert!(router.arrive(&mut routed, error("ASK 12182 h:3")).is_none());
-    assert!(routed.is_asking() && !routed.take_refresh());
+    let mut in_flight = router.begin_call(&call);
+    assert!(
+        router
+            .arrive(&mut in_flight, error("ASK 12182 h:3"))
+            .is_none()
+    );
+    assert!(in_flight.is_asking() && !in_flight.take_refresh());
     assert_eq!(router.begin_call(&call).target(), &address(2));
     assert!(
         router
-            .arrive(&mut routed, error("TRYAGAIN later"))
+            .arrive(&mut in_flight, error("TRYAGAIN later"))
             .is_none()
     );
-    assert!(!routed.is_asking());
+    assert!(!in_flight.is_asking());
 }
 
 #[test]
@@ -92,18 +96,18 @@ fn the_writer_of_a_prefix_is_remembered() {
     let mut router = router();
     let key = b"app:billing:1";
     let call = Call::write("SET").key(key).arg("v");
-    let mut routed = router.begin_call(&call);
+    let mut in_flight = router.begin_call(&call);
     let outcome = error("MISDIRECTED writer is far:7");
-    assert!(router.arrive(&mut routed, outcome).is_none());
+    assert!(router.arrive(&mut in_flight, outcome).is_none());
     let far = Address::new("far", 7);
-    assert_eq!(routed.target(), &far);
+    assert_eq!(in_flight.target(), &far);
     let sister = Call::write("DEL").key(b"app:billing:2");
     assert_eq!(router.begin_call(&sister).target(), &far);
     assert!(router.knows(&far));
     // That node's `MOVED` applies to its own cluster, not to this one.
     assert!(
         router
-            .arrive(&mut routed, error("MOVED 12182 far:8"))
+            .arrive(&mut in_flight, error("MOVED 12182 far:8"))
             .is_none()
     );
     assert_eq!(router.begin_call(&set()).target(), &address(2));
@@ -137,10 +141,10 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
         let mut router = router();
         let far = Address::new("far", 7);
         router.writers.remember(&write, &far);
-        let mut routed = router.begin_call(call);
-        let end = router.arrive(&mut routed, outcome);
+        let mut in_flight = router.begin_call(call);
+        let end = router.arrive(&mut in_flight, outcome);
         assert_eq!(end.is_none(), again, "{case}");
-        assert_eq!(routed.take_refresh(), again, "{case}");
+        assert_eq!(in_flight.take_refresh(), again, "{case}");
         assert_eq!(router.knows(&far), !forgotten, "{case}");
         if !again {
             assert_eq!(router.is_stale(), forgotten, "{case}");
@@ -153,15 +157,15 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
             .learn(all, Reply::Array(scopes.into()), &address(1))
             .unwrap();
         assert!(!router.is_stale());
-        router.reroute(&mut routed);
+        router.reroute(&mut in_flight);
         let next = Address::new("next", 8);
-        assert_eq!(routed.target() == &next, again, "{case}");
+        assert_eq!(in_flight.target() == &next, again, "{case}");
         assert_eq!(router.begin_call(call).target(), &next);
     }
     // The same refusal from a node of the cluster itself is returned to the caller.
     let mut router = router();
-    let mut routed = router.begin_call(&write);
-    let end = router.arrive(&mut routed, error("READONLY no"));
+    let mut in_flight = router.begin_call(&write);
+    let end = router.arrive(&mut in_flight, error("READONLY no"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -169,15 +173,15 @@ fn an_unreachable_writer_is_forgotten_and_looked_up_again() {
 fn a_quiesced_prefix_is_tried_again_after_a_pause_and_a_bounded_number_of_times() {
     let mut router = router();
     let call = set();
-    let mut routed = router.begin_call(&call);
+    let mut in_flight = router.begin_call(&call);
     for _ in 0..router.options.max_pauses {
         let outcome = error("QUIESCED migrating to h:3");
-        assert!(router.arrive(&mut routed, outcome).is_none());
-        let pause = routed.take_pause().unwrap();
+        assert!(router.arrive(&mut in_flight, outcome).is_none());
+        let pause = in_flight.take_pause().unwrap();
         assert!(pause <= router.options.pause && pause >= router.options.pause / 2);
-        assert_eq!(routed.target(), &address(2));
+        assert_eq!(in_flight.target(), &address(2));
     }
-    let end = router.arrive(&mut routed, error("QUIESCED migrating to h:3"));
+    let end = router.arrive(&mut in_flight, error("QUIESCED migrating to h:3"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -185,15 +189,15 @@ fn a_quiesced_prefix_is_tried_again_after_a_pause_and_a_bounded_number_of_times(
 fn redirects_are_bounded() {
     let mut router = router();
     let call = set();
-    let mut routed = router.begin_call(&call);
+    let mut in_flight = router.begin_call(&call);
     for _ in 0..router.options.max_redirects {
         assert!(
             router
-                .arrive(&mut routed, error("MOVED 12182 h:3"))
+                .arrive(&mut in_flight, error("MOVED 12182 h:3"))
                 .is_none()
         );
     }
-    let end = router.arrive(&mut routed, error("MOVED 12182 h:3"));
+    let end = router.arrive(&mut in_flight, error("MOVED 12182 h:3"));
     assert!(matches!(end, Some(Ok(Reply::Error(_)))));
 }
 
@@ -207,15 +211,15 @@ fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
         (&get, true, true),
         (&get, false, true),
     ] {
-        let mut routed = router.begin_call(call);
-        let end = router.arrive(&mut routed, cut(sent));
+        let mut in_flight = router.begin_call(call);
+        let end = router.arrive(&mut in_flight, cut(sent));
         assert_eq!(end.is_none(), again, "{call:?} {sent}");
-        assert_eq!(routed.take_pause().is_some(), again);
-        assert_eq!(routed.take_refresh(), again);
+        assert_eq!(in_flight.take_pause().is_some(), again);
+        assert_eq!(in_flight.take_refresh(), again);
     }
-    let mut routed = router.begin_call(&get);
+    let mut in_flight = router.begin_call(&get);
     let error = KevyError::TimedOut;
-    let end = router.arrive(&mut routed, Err(Failure { error, sent: true }));
+    let end = router.arrive(&mut in_flight, Err(Failure { error, sent: true }));
     assert!(matches!(end, Some(Err(KevyError::TimedOut))));
 }
 
@@ -223,11 +227,11 @@ fn a_command_is_retried_only_if_that_cannot_apply_it_twice() {
 fn failures_are_bounded_and_commands_without_key_try_every_node() {
     let mut router = router();
     let call = Call::read("PING");
-    let mut routed = router.begin_call(&call);
-    let mut targets = vec![routed.target().clone()];
-    while router.arrive(&mut routed, cut(false)).is_none() {
-        router.reroute(&mut routed);
-        targets.push(routed.target().clone());
+    let mut in_flight = router.begin_call(&call);
+    let mut targets = vec![in_flight.target().clone()];
+    while router.arrive(&mut in_flight, cut(false)).is_none() {
+        router.reroute(&mut in_flight);
+        targets.push(in_flight.target().clone());
     }
     assert_eq!(targets.len(), 1 + router.options.max_failures as usize);
     assert!(targets.contains(&address(1)) && targets.contains(&address(2)));
@@ -237,14 +241,14 @@ fn failures_are_bounded_and_commands_without_key_try_every_node() {
 fn clusterdown_refreshes_the_topology() {
     let mut router = router();
     let call = set();
-    let mut routed = router.begin_call(&call);
+    let mut in_flight = router.begin_call(&call);
     let outcome = error("CLUSTERDOWN Hash slot not served");
-    assert!(router.arrive(&mut routed, outcome).is_none());
-    assert!(routed.take_pause().is_some() && routed.take_refresh());
+    assert!(router.arrive(&mut in_flight, outcome).is_none());
+    assert!(in_flight.take_pause().is_some() && in_flight.take_refresh());
     let reply = slots(&[(0, 16383, 5)]);
     router.learn(reply, no_scopes(), &address(9)).unwrap();
-    router.reroute(&mut routed);
-    assert_eq!(routed.target(), &address(5));
+    router.reroute(&mut in_flight);
+    assert_eq!(in_flight.target(), &address(5));
     assert_eq!(router.topology_sources(), [9, 1, 2, 5].map(address));
 }
 

@@ -12,14 +12,14 @@ fn address(host: &str) -> Address {
 fn travel(answer: impl Fn() -> Result<Reply, Failure>) -> (KevyResult<Reply>, Vec<Duration>) {
     let mut router = Router::new(("primary", 1), &[]);
     let call = set();
-    let mut routed = router.begin_call(&call, Access::Write);
+    let mut in_flight = router.begin_call(&call, Access::Write);
     let mut pauses = Vec::new();
     loop {
-        assert_eq!(routed.target(), &address("primary"));
-        if let Some(end) = router.arrive(&mut routed, answer()) {
+        assert_eq!(in_flight.target(), &address("primary"));
+        if let Some(end) = router.arrive(&mut in_flight, answer()) {
             return (end, pauses);
         }
-        pauses.extend(routed.take_pause());
+        pauses.extend(in_flight.take_pause());
     }
 }
 
@@ -51,16 +51,16 @@ fn an_interrupted_read_is_retried_on_the_same_node() {
     let (set, get) = (set(), Call::read("GET").key(b"k"));
     let writer = address("writer");
     router.writers.remember(&set, &writer);
-    let mut routed = router.begin_call(&get, Access::Read);
-    assert_eq!(routed.target(), &writer, "a replica would not have it");
+    let mut in_flight = router.begin_call(&get, Access::Read);
+    assert_eq!(in_flight.target(), &writer, "a replica would not have it");
     let cut = Err(Failure::sent(KevyError::Closed));
-    assert!(router.arrive(&mut routed, cut).is_none());
-    assert_eq!(routed.target(), &writer);
-    assert!(routed.take_pause().is_some() && router.knows(&writer));
+    assert!(router.arrive(&mut in_flight, cut).is_none());
+    assert_eq!(in_flight.target(), &writer);
+    assert!(in_flight.take_pause().is_some() && router.knows(&writer));
     // The writer refuses connections, so the primary is asked for the scopes.
     let refused = Err(Failure::unsent(KevyError::Closed));
-    assert!(router.arrive(&mut routed, refused).is_none());
-    assert_eq!(routed.target(), &address("primary"));
-    assert_eq!(routed.call().words().at(0), b"SCOPE");
+    assert!(router.arrive(&mut in_flight, refused).is_none());
+    assert_eq!(in_flight.target(), &address("primary"));
+    assert_eq!(in_flight.call().words().at(0), b"SCOPE");
     assert!(!router.knows(&writer));
 }

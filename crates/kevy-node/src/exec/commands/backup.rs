@@ -87,7 +87,7 @@ fn configure(
         match &option.to_ascii_lowercase()[..] {
             // A replica does not send its version, but this capability implies Redis 8 or later.
             b"capa" if is(value, "rdb-channel-repl") => {
-                role_request.knows_field_deadlines = Some(true)
+                role_request.knows_field_deadlines = Some(true);
             }
             b"capa" => role_request.knows_mark |= is(value, "eof"),
             b"version" => {

@@ -92,8 +92,8 @@ fn get(shard: &mut Shard, session: &mut Session, args: Args<'_>, reply: &mut Byt
 fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let arguments: Vec<&[u8]> = args.skip(2).iter().collect();
     // The lock is held to the end, so that a concurrent change on another shard is not overwritten.
-    let mut shared = shard.env.shared_settings().lock();
-    let (mut wanted, own) = (shared.clone(), shard.env.settings());
+    let mut current = shard.env.shared_settings().lock();
+    let (mut wanted, own) = (current.clone(), shard.env.settings());
     // A shard changes these two in its own copy only.
     wanted.persistence.aof = own.persistence.aof;
     (wanted.replication.upstream).clone_from(&own.replication.upstream);
@@ -103,9 +103,9 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
         Finish::ok()
     };
     make_room_for_clients(shard, &wanted)?;
-    *shared = wanted;
+    *current = wanted;
     Ok(Outcome::Ask(
-        Query::Configure(Box::new((&*shared).into())),
+        Query::Configure(Box::new((&*current).into())),
         finish,
     ))
 }

@@ -185,7 +185,7 @@ impl Shard {
         for (request, caller) in std::mem::take(&mut self.lifecycle.directory_jobs.waiting) {
             match (request, caller) {
                 (DirectoryRequest::Shutdown { .. }, Some(caller)) => {
-                    self.reply(caller, Answer::Done)
+                    self.reply(caller, Answer::Done);
                 }
                 (_, Some(caller)) => self.refuse_caller(caller, "ERR The server is shutting down"),
                 (_, None) => {}
