@@ -43,6 +43,25 @@ impl Settings {
         Ok(names)
     }
 
+    /// Undoes the `CONFIG SET` that led from `before` to `after`. Changes that were made since stay.
+    pub fn revert(&mut self, before: &Self, after: &Self) {
+        if self.replication.credentials == after.replication.credentials {
+            self.replication.credentials = before.replication.credentials.clone();
+        }
+        for row in rows().filter(|row| matches!(row.live, Live::Yes)) {
+            let [old, new, current] =
+                [before, after, self].map(|settings| row.config_text(settings, row.name));
+            if old != new && current == new {
+                let reverted = Target::Directive(row, row.name).set(self, &old);
+                debug_assert!(
+                    reverted.is_ok(),
+                    "{} takes the text that it gives",
+                    row.name
+                );
+            }
+        }
+    }
+
     pub(crate) fn get_of(
         &self,
         rows: impl Iterator<Item = Row> + Clone,

@@ -289,3 +289,30 @@ fn a_start_does_not_guess_between_a_copied_dump_and_a_copied_append_only_file() 
     touch(&aof, std::time::UNIX_EPOCH);
     assert_eq!(spec.start_in(data).connect().run("GET k").text(), "saved");
 }
+
+#[test]
+fn a_failed_switch_of_the_log_reverts_only_the_settings_of_its_own_command() {
+    let server = Spec::threads(2)
+        .durable()
+        .arg("--replication-role=primary")
+        .start();
+    let mut client = server.connect();
+    client.run("MULTI");
+    client.run("CONFIG SET appendonly no hz 20 masterauth secret");
+    client.run("CONFIG SET maxmemory 1000000000");
+    let replies = client.run("EXEC");
+    assert!(matches!(replies.items()[0], Reply::Error(_)), "{replies:?}");
+    assert_eq!(replies.items()[1], Reply::ok());
+    for (name, value) in [
+        ("appendonly", "yes"),
+        ("hz", "10"),
+        ("masterauth", ""),
+        ("maxmemory", "1000000000"),
+    ] {
+        assert_eq!(
+            client.ask(&["CONFIG", "GET", name]).items()[1].text(),
+            value,
+            "{name}"
+        );
+    }
+}

@@ -235,6 +235,11 @@ impl Log {
 
     /// A snapshot has ended.
     pub(crate) fn end_snapshot(&mut self, env: &Env, fault: Option<&DiskFault>) {
+        if let Some(fault) = fault {
+            tracing::error!(
+                "Writing a snapshot failed: {fault}. Check the disk and its free space"
+            );
+        }
         let now = env.now();
         let control = &mut self.snapshots;
         control.walk = None;
@@ -256,16 +261,9 @@ impl Log {
                 report.rewrites += u64::from(fault.is_none());
             }
         }
-        match fault {
-            None => {
-                report.last_save_seconds = now.unix.0 / 1000;
-                control.changes_saved = control.changes_before;
-            }
-            Some(fault) => {
-                tracing::error!(
-                    "Writing a snapshot failed: {fault}. Check the disk and its free space"
-                );
-            }
+        if fault.is_none() {
+            report.last_save_seconds = now.unix.0 / 1000;
+            control.changes_saved = control.changes_before;
         }
         // A client that asked during this snapshot waits for the next one.
         if control.wanted.is_none() {

@@ -181,9 +181,10 @@ impl Shard {
             .configure_store(&self.env, &mut self.stores, self.env.id());
         self.note_replicated();
         self.publish_admission();
-        // After a switch to `always`, all earlier writes must be durable before the reply.
-        let is_stricter =
-            !was_always && self.env.settings().persistence.appendfsync == AppendFsync::Always;
+        // After a switch to `always`, all earlier writes must be durable before the reply. A concurrent `CONFIG SET` may have brought the
+        // switch along, and still wait for that sync.
+        let is_stricter = (!was_always || self.durability.has_callers())
+            && self.env.settings().persistence.appendfsync == AppendFsync::Always;
         if is_stricter {
             self.log_all();
         }

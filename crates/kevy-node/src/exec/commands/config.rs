@@ -98,7 +98,7 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
     wanted.persistence.aof = own.persistence.aof;
     (wanted.replication.upstream).clone_from(&own.replication.upstream);
     let finish = if wanted.config_set(&arguments)?.contains(&"appendonly") {
-        switch_log(shard, wanted.persistence.aof)?
+        switch_log(shard, current.clone(), wanted.clone())?
     } else {
         Finish::ok()
     };
@@ -111,8 +111,8 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
 }
 
 /// Lets shard 0 switch the log once the other settings are in force. If that fails, they are taken back.
-fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
-    let before = shard.env.settings().clone();
+fn switch_log(shard: &Shard, before: Settings, after: Settings) -> Result<Finish, ErrorReply> {
+    let is_on = after.persistence.aof;
     let hindrance = if shard.durability.saving().directory.get().is_none() {
         Some("this server's host has no data directory to switch it in")
     } else {
@@ -122,7 +122,7 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
             .then_some("the log is not loaded and open yet")
     };
     match hindrance {
-        Some(_) if is_on == before.persistence.aof => return Ok(Finish::ok()),
+        Some(_) if is_on == shard.env.settings().persistence.aof => return Ok(Finish::ok()),
         Some(reason) => return Err(failed("appendonly", reason)),
         None => {}
     }
@@ -131,7 +131,7 @@ fn switch_log(shard: &Shard, is_on: bool) -> Result<Finish, ErrorReply> {
             return reply.ok();
         };
         let id = shard.env.new_transaction_id();
-        *shard.env.shared_settings().lock() = before;
+        shard.env.shared_settings().lock().revert(&before, &after);
         shard.broadcast_control(ControlMessage::Configure(id));
         reply.error(&error);
     });
