@@ -102,7 +102,8 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
             "r".repeat(few as usize * 9)
         ),
         ("string", 4 | 5) => format!("BITFIELD {key} INCRBY i64 {} -{few}", number * 1024 + 1000),
-        ("stream", 0 | 1) => format!("XDEL {key} {number}-0"),
+        ("stream", 0) => format!("XDEL {key} {number}-0"),
+        ("stream", 1) => format!("XDELEX {key} DELREF IDS 1 {number}-0"),
         ("stream", 2) => format!("XTRIM {key} MINID {}", number / 3),
         ("stream", 3) => format!("XREADGROUP GROUP g c COUNT {few} STREAMS {key} >"),
         ("stream", 4) => format!("XACK {key} g {number}-0"),

@@ -135,17 +135,18 @@ impl Stream {
         ids: &[StreamId],
         mut see: impl FnMut(&[u8], Vec<StreamId>),
     ) {
-        for (name, group) in self.groups.iter_mut() {
-            let before = group.heap_bytes();
-            let released: Vec<_> = ids
-                .iter()
-                .copied()
-                .filter(|id| group.release(*id))
-                .collect();
-            self.group_bytes = self.group_bytes - before + group.heap_bytes();
-            if !released.is_empty() {
-                see(name, released);
-            }
+        let holders = self
+            .groups
+            .iter()
+            .filter(|(_, group)| ids.iter().any(|id| group.pending(*id).is_some()));
+        for name in holders.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let released = self.edit_group(&name, |_, group| {
+                ids.iter()
+                    .copied()
+                    .filter(|id| group.release(*id))
+                    .collect()
+            });
+            see(&name, released.unwrap_or_default());
         }
     }
 
