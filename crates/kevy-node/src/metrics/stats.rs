@@ -375,6 +375,7 @@ impl Stats {
             commands: std::mem::take(&mut copy.commands),
             errors: std::mem::take(&mut copy.errors),
             blocking_keys: copy.blocking_keys,
+            tracking_bytes: copy.tracking_bytes,
             core: copy.core,
             loaded_keys: copy.loaded_keys,
             failed_rewrites: copy.failed_rewrites,
