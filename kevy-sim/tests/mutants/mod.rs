@@ -24,7 +24,7 @@ const HINTS: &[(&str, u64)] = &[
     ("keep-stagings-in-sync", 16),
     ("late-sync", 29),
     ("lease-from-arrival", 28),
-    ("lease-from-arrival", 908),
+    ("lease-from-arrival", 181),
     ("no-checkpoint", 215),
     ("no-keep-alives", 79),
     ("quorum-of-setting", 76),
