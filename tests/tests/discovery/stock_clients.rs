@@ -228,9 +228,19 @@ fn sidekiq_and_bullmq_lose_no_job_in_twenty_hand_overs() {
         // Both have found the new primary before it hands over in turn.
         let mut client = members.connect(members.primary());
         client.run("CONFIG RESETSTAT");
-        let has_both =
-            |text: String| text.contains("cmdstat_lpush") && text.contains("cmdstat_evalsha");
-        assert!(poll(|| has_both(client.run("INFO commandstats").text()).then_some(())).is_some());
+        poll(|| {
+            client
+                .run("INFO commandstats")
+                .text()
+                .contains("cmdstat_evalsha")
+                .then_some(())
+        })
+        .unwrap();
+        // Each push of Sidekiq adds its queue to this set. The first find may be an old push, and the third shows that the second was answered.
+        for _ in 0..3 {
+            poll(|| (client.run("SREM queues default") == Reply::Integer(1)).then_some(()))
+                .unwrap();
+        }
     }
     assert_pass(&mut queues, &files);
     assert!(
