@@ -10,7 +10,7 @@ use crate::internal::{Settings, rows};
 use core::fmt::Write as _;
 use toml::de::DeValue;
 
-/// What Redis calls its files by default, in the order of their precedence.
+/// The default names of Redis's data files, in order of precedence.
 pub(crate) const REDIS_FILES: [&str; 3] = ["appendonlydir", "appendonly.aof", "dump.rdb"];
 
 /// The key in `[persistence]` that lists the files of Redis to load.
@@ -19,17 +19,17 @@ const REDIS_FILES_KEY: &str = "redis_files";
 /// How many databases there are unless it is set otherwise, as in Redis.
 pub const DEFAULT_DATABASES: u32 = 16;
 
-/// Reads the files that the path of an `include` names, or says why not.
+/// A callback that reads the files matching the path of an `include`, or returns an error message.
 pub type Include<'a> = &'a dyn Fn(&str) -> Result<Vec<ConfigFile>, String>;
 
-/// What a server is started with.
+/// The resolved configuration that a server starts with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
     /// The settings.
     pub settings: Settings,
     /// Problems that do not keep the server from starting.
     pub warnings: Vec<Fault>,
-    /// A `redis.conf` has left `threads` to the machine, so the converted file does too.
+    /// Whether a `redis.conf` left `threads` unset. The converted file then has `threads = 0`, for one thread per core.
     pub(crate) has_threads_of_machine: bool,
 }
 
@@ -46,10 +46,10 @@ pub enum Permission {
 }
 
 impl Configuration {
-    /// The configuration that `inputs` ask for on a machine with `usable_cores` cores.
+    /// Resolves `inputs` into a configuration for a machine with `usable_cores` cores.
     ///
     /// # Errors
-    /// Every fault of the inputs.
+    /// All problems found in the inputs.
     pub fn resolve(
         inputs: &Inputs,
         usable_cores: usize,
@@ -96,7 +96,7 @@ impl Configuration {
     }
 }
 
-/// Whether the text names a file in a directory, and nothing outside of it.
+/// Whether the text is a plain file name that cannot escape its directory.
 pub(super) fn is_file_name(text: &str) -> bool {
     !matches!(text, "" | "." | "..") && !text.contains(|c: char| c == '/' || c.is_control())
 }

@@ -2,7 +2,7 @@
 
 use super::directive::{Live, RESTART};
 
-/// The settings.
+/// The Redis settings with fixed values.
 pub const CONSTANTS: [Constant; 12] = [
     Constant {
         name: "databases",
@@ -99,13 +99,13 @@ pub struct Constant {
     pub name: &'static str,
     /// The value.
     pub value: &'static str,
-    /// What `CONFIG SET` says: [`Live::Immutable`] or [`Live::Fixed`].
+    /// How `CONFIG SET` refuses a change: [`Live::Immutable`] or [`Live::Fixed`].
     pub live: Live,
     /// What the setting means, for the user.
     pub about: &'static str,
-    /// Whether patterns do not find it, as in Redis.
+    /// Whether `CONFIG GET` returns the setting only for its exact name and not for patterns, as in Redis.
     pub is_hidden: bool,
-    /// Whether it may be a part of `maxmemory` in percent.
+    /// Whether the value may be a percentage of `maxmemory`.
     pub is_percentage: bool,
 }
 
@@ -120,10 +120,10 @@ const CONSTANT: Constant = Constant {
 };
 
 impl Constant {
-    /// Whether Redis would take the value.
+    /// Checks whether Redis would accept the value.
     ///
     /// # Errors
-    /// Redis's words for what is wrong with it.
+    /// Redis's error text for the value.
     pub fn judge(&self, value: &str) -> Result<(), String> {
         match value.strip_suffix('%').map(str::parse::<u64>) {
             Some(Ok(101..)) if self.is_percentage => {

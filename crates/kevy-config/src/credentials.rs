@@ -1,4 +1,4 @@
-//! `masterauth` and `masteruser`. They are no rows of the table, whose values are text and are quoted in messages.
+//! `masterauth` and `masteruser`. They are kept out of the settings table, whose values must be text and may appear in error messages.
 
 use super::live::failed;
 use super::redis;
@@ -7,15 +7,15 @@ use core::fmt::{self, Write as _};
 use kevy_proto::resp::ErrorReply;
 use toml_edit::Value;
 
-/// Redis's names and Valkey's: the password's, then the user's. They are also keys in `[replication]`.
+/// The Redis and Valkey names of the password setting, then those of the user setting. They are also keys in `[replication]`.
 pub const NAMES: [[&str; 2]; 2] = [["masterauth", "primaryauth"], ["masteruser", "primaryuser"]];
 pub(super) const SECTION: &str = "replication";
 
-/// What a replica of a Redis or a Valkey logs in with. Empty values are not set.
+/// The password and user for logging in to a Redis or Valkey primary. An empty value means unset.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials([Vec<u8>; 2]);
 
-/// The place in [`NAMES`] of a name in either case.
+/// The index of a name in [`NAMES`], ignoring case.
 pub fn position(name: &[u8]) -> Option<usize> {
     let is_it = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     NAMES.iter().position(|names| names.iter().any(is_it))
@@ -36,13 +36,13 @@ impl Credentials {
         all.flat_map(|(names, value)| names.map(|name| (name, &value[..])))
     }
 
-    /// False if `name` is none of [`NAMES`].
+    /// Sets the password or the user. Returns false if `name` is not in [`NAMES`].
     pub(super) fn set(&mut self, name: &str, value: &str) -> bool {
         let at = position(name.as_bytes());
         at.map(|at| self.0[at] = value.into()).is_some()
     }
 
-    /// Takes these settings out of the arguments of a `CONFIG SET`; whether there were any.
+    /// Applies the credentials among the arguments of a `CONFIG SET`, and removes them from the list. Returns whether there were any.
     pub fn extract(&mut self, arguments: &mut Vec<&[u8]>) -> Result<bool, ErrorReply> {
         let (mut seen, mut next) = ([false; 2], 0);
         while let Some(&[name, value]) = arguments.get(next..next + 2) {
@@ -71,10 +71,10 @@ impl Credentials {
         text
     }
 
-    /// The text of a configuration file, changed so that it gives these.
+    /// Returns the text of a configuration file, updated with these credentials.
     ///
     /// # Errors
-    /// If a value is not UTF-8, or the text is no configuration file.
+    /// If a value is not UTF-8, or the text is not a valid configuration file.
     pub fn rewritten(&self, text: &str) -> Result<String, String> {
         let mut text = text.to_owned();
         for (names, value) in NAMES.iter().zip(&self.0) {

@@ -1,6 +1,6 @@
-//! The table of directives: one row says everything about one setting. The rows stand in a file per theme.
+//! The table of directives. Each row fully describes one setting, and the rows are grouped into files by topic.
 //!
-//! A row's default is not repeated here: it is what its field holds in `Settings::default()`.
+//! Rows do not repeat their defaults, which come from `Settings::default()`.
 
 mod cluster;
 mod encoding;
@@ -23,7 +23,7 @@ use std::borrow::Cow;
 /// One setting, whose value is kept in an `S`.
 #[derive(Debug)]
 pub struct Directive<S = Settings> {
-    /// The TOML table it stands in.
+    /// The TOML table that contains the setting.
     pub section: &'static str,
     /// The key in that table.
     pub key: &'static str,
@@ -33,13 +33,13 @@ pub struct Directive<S = Settings> {
     pub env: Option<&'static str>,
     /// The name in `CONFIG GET` and `CONFIG SET`: Redis's, if Redis has the setting. Unique.
     pub name: &'static str,
-    /// Its other name there, if Redis has one, older or for much the same: both are shown, either may be set.
+    /// Redis's older or near-equivalent name for the setting, if any. `CONFIG GET` shows both names, and either may be set.
     pub alias: Option<&'static str>,
-    /// How many of the row's units make one of the alias's: 1000 where Redis counts seconds and we milliseconds.
+    /// The factor from the alias's unit to the setting's own: 1000 where Redis counts seconds and kevy milliseconds.
     pub alias_factor: i64,
     /// How its value is written, bounded and stored.
     pub kind: Kind<S>,
-    /// What may be written, where the kind alone does not say it well.
+    /// A description of the valid values, if the one derived from `kind` is not good enough.
     pub expects: Option<&'static str>,
     /// Whether `CONFIG SET` changes it.
     pub live: Live,
@@ -90,12 +90,12 @@ impl<S: Default> Directive<S> {
         self.alias_factor != 1 && self.alias == Some(name)
     }
 
-    /// Its names in `CONFIG`. Each is also a directive of `redis.conf`, a flag, and in capitals a variable.
+    /// The setting's names in `CONFIG`. Each is also a `redis.conf` directive, a flag and, in upper case, an environment variable.
     pub fn names(&self) -> impl Iterator<Item = &'static str> + Clone {
         core::iter::once(self.name).chain(self.alias)
     }
 
-    /// What may be written as its value.
+    /// Describes the valid values, for messages and documentation.
     pub fn expects(&self) -> String {
         self.expects.map_or_else(|| self.kind.expects(), Into::into)
     }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_from_the_key_unless_the_user_guide_says_otherwise() {
+    fn flags_and_variables_are_named_after_the_toml_key_with_listed_exceptions() {
         for row in directives() {
             assert!(SECTIONS.iter().any(|(section, _)| *section == row.section));
             let kebab = format!("--{}", row.key.replace('_', "-"));

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_cannot_work_are_refused() {
+    fn invalid_sentinel_announce_and_forward_settings_are_refused() {
         assert!(faults(&format!("{MEMBER}\nsentinel_port = 26379")).is_empty());
         for (member, line, words) in [
             ("", "sentinel_port = 26379", "sentinel_port without peers"),

@@ -1,5 +1,4 @@
-//! What people read about settings, rendered from the table: `docs/CONFIGURATION.md`, `kevy.toml.example`, and the
-//! effective settings as a `kevy.toml` that would give the same.
+//! Renders the settings table as `docs/CONFIGURATION.md` and `kevy.toml.example`, and the effective settings as an equivalent `kevy.toml`.
 
 use super::constants::CONSTANTS;
 use super::directive::{Live, sections};
@@ -182,7 +181,7 @@ fn example_value(row: Row) -> &'static str {
     }
 }
 
-/// `text` as comment lines of a bearable width.
+/// Wraps `text` into TOML comment lines.
 fn comment(text: &str) -> String {
     let mut lines = String::from("#");
     let mut width = 1;
@@ -215,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_example_changes_nothing_and_every_line_of_it_can_be_uncommented() {
+    fn the_example_file_yields_the_defaults_and_stays_valid_when_uncommented() {
         assert_eq!(resolved(&example_toml()), resolved(""));
         let is_setting =
             |line: &str| directives().any(|row| line.starts_with(&format!("# {} = ", row.key)));

@@ -4,16 +4,16 @@ pub use crate::compat::{Eviction, TINY_LFU};
 use crate::kind::{Invalid, parse_memory};
 use core::fmt;
 
-/// A lower `maxmemory-clients` counts as this, as in Redis, so that a client can still raise it.
+/// A lower `maxmemory-clients` is raised to this, as in Redis, so that a client can still connect and change it.
 const LEAST_CLIENT_BYTES: u64 = 128 * 1024;
 
 /// How much memory all clients may take. 0 is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClientMemory {
-    /// So many bytes.
+    /// A number of bytes.
     Bytes(u64),
-    /// So many percent of `maxmemory`.
+    /// A percentage of `maxmemory`.
     Percent(u64),
 }
 

@@ -1,22 +1,22 @@
-//! What is wrong with the inputs, where it stands, and what to do about it: one line each.
+//! Configuration errors. Each is one line with the location, the problem and advice.
 
 use core::fmt;
 
-/// One thing wrong with the inputs. Its `Display` is one line.
+/// One configuration error. It displays as one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Where the user finds it.
+    /// The file line, variable or flag that caused the error.
     pub origin: Origin,
     /// What is wrong.
     pub problem: String,
-    /// What to do, as a command.
+    /// How to fix the problem, in the imperative.
     pub advice: String,
 }
 
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The built-in default.
     Default,
     /// A line of the configuration file, counted from 1.
     File {
@@ -49,7 +49,7 @@ impl fmt::Display for Fault {
 }
 
 impl Origin {
-    /// The line of the configuration file, counted from 1; 0 for what stands elsewhere.
+    /// The line in the configuration file, counted from 1, or 0 for any other origin.
     pub(super) fn line(&self) -> usize {
         match self {
             Self::File { line, .. } => *line,
@@ -71,7 +71,7 @@ impl fmt::Display for Origin {
 /// Longest part of an input that a message repeats, in characters.
 const QUOTED_CHARS: usize = 64;
 
-/// `text` in quotes on one line, cut to a bearable length.
+/// Quotes and escapes `text` for a one-line message, truncating it if it is long.
 pub(super) fn quoted(text: &str) -> String {
     let short: String = text.chars().take(QUOTED_CHARS).collect();
     let dots = if short.len() < text.len() { "..." } else { "" };

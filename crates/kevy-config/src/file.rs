@@ -1,4 +1,4 @@
-//! `kevy.toml`: every line is looked at, whatever is wrong with the others.
+//! Reads `kevy.toml`. An error in one line does not stop the others from being checked.
 
 use super::credentials;
 use super::directive::{self};
@@ -11,14 +11,14 @@ use std::collections::BTreeSet;
 use toml::de::{DeTable, DeValue};
 
 impl Draft {
-    /// Takes over what the file says. Its faults are in the order of its lines.
+    /// Applies the file's settings, and records its errors in line order.
     pub(super) fn read_file(&mut self, file: &ConfigFile) {
         let earlier = self.faults.len();
         let (table, errors) = DeTable::parse_recoverable(&file.text);
         let mut lines = Lines::of(file);
         for error in errors {
             let line = lines.number(error.span().unwrap_or_default());
-            // One mistake makes the parser complain several times.
+            // Report each line only once, since one mistake can cause several parser errors.
             if lines.broken.insert(line) {
                 let problem = format!("not TOML: {}", error.message().replace('\n', ", "));
                 self.fault(
@@ -135,12 +135,12 @@ fn list_of_sections() -> String {
     format!("the sections are {}", sections.join(", "))
 }
 
-/// Where in a file something stands, and which of its lines are no TOML.
+/// Maps byte offsets to line numbers, and records the lines with syntax errors.
 struct Lines<'a> {
     name: &'a str,
     /// Offset of each line's first byte.
     starts: Vec<usize>,
-    /// Counted from 1.
+    /// The lines that are not valid TOML, counted from 1.
     broken: BTreeSet<usize>,
 }
 
@@ -175,7 +175,7 @@ fn article(noun: &str) -> &'static str {
     }
 }
 
-/// The value as a [`Kind`] reads it; `None` if TOML's type does not suit the kind.
+/// Converts a TOML value to the text that [`Kind`] parses. Returns `None` if its type does not suit the kind.
 fn toml_value_text<S>(kind: &Kind<S>, value: &DeValue<'_>) -> Option<String> {
     match kind {
         Kind::Integer { .. } => integer_text(value),

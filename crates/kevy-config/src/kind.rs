@@ -1,6 +1,6 @@
-//! Kinds of values: text in, a typed field set, and back to text as `CONFIG GET` and TOML write it.
+//! The value types of settings: parsing text into a typed field, and formatting it for `CONFIG GET` and TOML.
 //!
-//! The texts of [`Invalid`] are those of redis-server 7.0 wherever it has the case.
+//! The messages of [`Invalid`] match redis-server 7.0 wherever Redis has the same error.
 
 use super::{OutputLimit, OutputLimits};
 use crate::compat::Settings;
@@ -16,7 +16,7 @@ pub enum Kind<S = Settings> {
         min: i64,
         /// Largest value.
         max: i64,
-        /// What is counted, in the plural; empty for a mere number.
+        /// The unit, in the plural; empty for a plain number.
         unit: &'static str,
         /// The field.
         field: Field<i64, S>,
@@ -47,7 +47,7 @@ pub enum Kind<S = Settings> {
     Text {
         /// Longest text in bytes.
         max_bytes: usize,
-        /// What the text is, as a message names it.
+        /// A description for error messages, such as "a path".
         what: &'static str,
         /// The field.
         field: Field<String, S>,
@@ -60,7 +60,7 @@ pub enum Kind<S = Settings> {
         parse: fn(&mut S, &str) -> Result<(), Invalid>,
         /// The value in its canonical form, which `parse` reads.
         show: fn(&S) -> String,
-        /// What may be written.
+        /// A description of the valid values.
         expects: &'static str,
     },
 }
@@ -74,7 +74,7 @@ pub struct Field<T, S = Settings> {
     pub write: fn(&mut S, T),
 }
 
-/// Why a text is no value of its kind. Its `Display` is what `CONFIG SET` says.
+/// Why a value could not be parsed. It displays as the reason in the error of `CONFIG SET`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid {
     /// Not a decimal number.
@@ -121,7 +121,7 @@ impl<S> Kind<S> {
     /// Sets the field of `settings` to the value that `text` stands for.
     ///
     /// # Errors
-    /// Leaves `settings` alone and says why, if `text` is no value of this kind.
+    /// If `text` is not a valid value of this kind. `settings` is then unchanged.
     pub fn set(&self, settings: &mut S, text: &str) -> Result<(), Invalid> {
         match self {
             Self::Integer {
@@ -185,7 +185,7 @@ impl<S> Kind<S> {
         }
     }
 
-    /// What may be written, for messages and documentation: "an integer from 1 to 65535".
+    /// Describes the valid values, for messages and documentation: "an integer from 1 to 65535".
     pub fn expects(&self) -> String {
         match self {
             Self::Integer { min, max, unit: "", .. } => format!("an integer from {min} to {max}"),
@@ -303,7 +303,7 @@ fn address_words(text: &str) -> impl Iterator<Item = &str> {
     text.split([' ', ',', '\t']).filter(|word| !word.is_empty())
 }
 
-/// Those of the addresses in `text` that are written with a `-`.
+/// The addresses in `text` that a leading `-` marks as optional.
 pub(super) fn optional_addresses(text: &str) -> Vec<IpAddr> {
     let optional = address_words(text).filter_map(|word| word.strip_prefix('-'));
     optional
@@ -391,7 +391,7 @@ fn memory_text(bytes: u64) -> String {
 
 fn memory_literal(bytes: u64) -> String {
     let text = memory_text(bytes);
-    // A TOML integer has 63 bits.
+    // Sizes with a unit, and those beyond TOML's `i64` range, are written as strings.
     if text.parse::<i64>().is_ok() {
         text
     } else {
@@ -409,7 +409,7 @@ fn addresses_literal(addresses: &[IpAddr]) -> String {
     }
 }
 
-/// A basic string; the texts of settings hold no control characters, so these two escapes are enough.
+/// Formats a TOML basic string. Settings contain no control characters, so two escapes are enough.
 pub(super) fn toml_string(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
@@ -419,7 +419,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_has_the_units_of_redis() {
+    fn memory_sizes_accept_the_units_of_redis() {
         for (text, bytes) in [
             ("0", 0),
             ("100", 100),
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_may_be_several_in_several_forms() {
+    fn bind_accepts_address_lists_and_wildcards_and_rejects_invalid_ones() {
         let shown = |text| parse_addresses(text).map(|all| join(&all, " ", IpAddr::to_string));
         assert_eq!(shown("127.0.0.1"), Ok("127.0.0.1".into()));
         assert_eq!(shown("localhost ::1"), Ok("127.0.0.1 ::1".into()));

@@ -1,5 +1,5 @@
-//! What a user may set, as one table: the command line, the environment, `kevy.toml`, `CONFIG GET`, `CONFIG SET` and the
-//! documentation all read [`rows`]; there is no second list.
+//! All of kevy's settings, as one table. The command line, the environment, `kevy.toml`, `CONFIG GET`, `CONFIG SET` and
+//! the documentation all read [`rows`]; there is no second list.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To check a file, run `kevy
 //! check-config`. Items that this documentation hides are for kevy's own crates, and may change in any release.
@@ -100,7 +100,7 @@ pub mod internal {
     pub use kevy_engine::keyspace::Policy;
 }
 
-/// Most shards one process may have.
+/// The maximum number of shards in one process.
 pub const MAX_SHARDS: u16 = 1024;
 
 /// How much may wait to be sent to a client before it is disconnected, by class of client.
@@ -141,19 +141,19 @@ impl Default for OutputLimits {
 }
 
 named_choices! {
-    /// What becomes of a scope whose fallback accepted writes, when its writer is back.
+    /// What happens when a scope's writer returns after its fallback member has accepted writes.
     #[derive(Default)]
     HandbackChoice {
-        /// The fallback keeps it until somebody brings it back.
+        /// The fallback keeps the scope until an operator moves it back.
         #[default]
         Manual = "manual",
-        /// The fallback moves it back.
+        /// The fallback moves the scope back automatically.
         Auto = "auto",
     }
 }
 
 impl HandbackChoice {
-    /// The same choice as the type of `kevy-scope`.
+    /// Converts to the equivalent type of `kevy-scope`.
     #[doc(hidden)]
     pub fn as_machine(self) -> kevy_scope::Handback {
         match self {
@@ -164,13 +164,13 @@ impl HandbackChoice {
 }
 
 named_choices! {
-    /// When what was logged is made durable.
+    /// When the log is synced to disk.
     AppendFsync {
         /// Before the reply.
         Always = "always",
         /// Every second.
         Everysec = "everysec",
-        /// When the operating system likes to.
+        /// When the operating system decides.
         No = "no",
     }
 }
@@ -180,7 +180,7 @@ named_choices! {
     LogLevel {
         /// Everything, for developers.
         Debug = "debug",
-        /// Much that is rarely useful.
+        /// Details that are rarely needed.
         Verbose = "verbose",
         /// What an operator wants to know.
         Notice = "notice",
@@ -192,7 +192,7 @@ named_choices! {
 named_choices! {
     /// How a log line looks.
     LogFormat {
-        /// For people.
+        /// Human-readable text.
         Text = "text",
         /// One JSON object per line.
         Json = "json",

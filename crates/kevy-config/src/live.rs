@@ -1,4 +1,4 @@
-//! `CONFIG GET` and `CONFIG SET` over the table. Texts equal those of redis-server 7.0.
+//! `CONFIG GET` and `CONFIG SET`, driven by the settings table. Values and errors are worded as in redis-server 7.0.
 
 use super::constants::{CONSTANTS, Constant};
 use super::directive::Live;
@@ -31,7 +31,7 @@ impl Settings {
             .collect()
     }
 
-    /// Applies a `CONFIG SET` with these arguments, and returns the names of the rows among them.
+    /// Applies a `CONFIG SET` with these arguments. Returns the names of the settings that it set, except for credentials.
     ///
     /// # Errors
     /// The error reply. Nothing has changed then.
@@ -109,7 +109,7 @@ impl Settings {
     }
 }
 
-/// What one name of a `CONFIG SET` stands for.
+/// The setting that a name in `CONFIG SET` refers to.
 enum Target {
     /// A directive, with the name or alias that the client used.
     Directive(Row, &'static str),
@@ -124,7 +124,7 @@ fn targets(
     let mut targets: Vec<Target> = Vec::new();
     for [name, _] in pairs {
         let target = settable(rows.clone(), name)?;
-        // Since each name may stand once, the list is never longer than the table.
+        // Duplicates are rejected, so the number of settings bounds this linear search.
         if targets
             .iter()
             .any(|earlier| earlier.name() == target.name())
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn values_look_as_in_redis() {
+    fn config_get_formats_values_as_redis_does() {
         let settings = Settings::default();
         for (name, shown) in [
             ("maxclients", "10000"),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_value_is_what_get_shows() {
+    fn config_get_returns_the_normalized_value_after_config_set() {
         for (name, written, shown) in [
             ("maxmemory", "10mb", "10485760"),
             ("MAXMEMORY", "1K", "1000"),

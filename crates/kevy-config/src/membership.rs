@@ -1,4 +1,4 @@
-//! `[cluster] node_id` and `peers`: who elects the primary.
+//! `[cluster] node_id` and `peers`: the members that elect the primary.
 
 use super::ReplicationRole;
 use super::sources::Draft;
@@ -11,14 +11,15 @@ impl Settings {
     /// The table of members, if there is one.
     ///
     /// # Errors
-    /// What is wrong with it; never once the settings are resolved.
+    /// If `node_id` or `peers` is invalid. Resolved settings never fail.
     pub fn membership(&self) -> Result<Option<Membership>, MembershipFault> {
         let (Some(own), Some(peers)) = (&self.cluster.node_id, &self.cluster.peers) else {
             return Ok(None);
         };
         let own = NodeId::new(own).map_err(|fault| MembershipFault::Id(own.clone(), fault))?;
         let membership = Membership::parse(own, peers)?;
-        // `id@host:port` gives both ports the same number. If that is where clients connect, the election is elsewhere.
+        // `id@host:port` parses with equal election and client ports. If that is this server's client port, separate
+        // election ports are derived.
         let is_client_port = |port| port == self.server.port;
         let entry = membership.own();
         if !is_client_port(entry.elect_port) || !is_client_port(entry.client_port) {
@@ -32,7 +33,7 @@ impl Settings {
     /// The table of scopes, if there is one.
     ///
     /// # Errors
-    /// What is wrong with it; never once the settings are resolved.
+    /// If `scopes` is invalid. Resolved settings never fail.
     pub fn scopes(&self) -> Result<Option<ScopeTable>, ScopeFault> {
         let Some(scopes) = &self.cluster.scopes else {
             return Ok(None);
@@ -48,10 +49,10 @@ impl Settings {
         ScopeTable::parse(scopes, &members)
     }
 
-    /// What the member `own` does for the scopes of `table` that others write.
+    /// Determines which scopes of `table` the member `own` follows while others write them.
     ///
     /// # Errors
-    /// The entry of `follow` that is no scope; never once the settings are resolved.
+    /// The entry of `follow` that is not a scope. Resolved settings never fail.
     pub fn duties(&self, table: &ScopeTable, own: &NodeId) -> Result<Duties, &str> {
         let duties = Duties::parse(self.cluster.follow.as_deref(), table, own)?;
         Ok(Duties {
@@ -60,7 +61,7 @@ impl Settings {
         })
     }
 
-    /// Whether several members write, by prefixes.
+    /// Whether key prefixes (scopes) are assigned to their own writers.
     pub fn has_scopes(&self) -> bool {
         self.cluster.peers.is_some() && self.cluster.scopes.is_some()
     }
@@ -75,7 +76,7 @@ impl Settings {
         self.cluster.peers.is_some() || self.replication.role != ReplicationRole::Standalone
     }
 
-    /// Where other members reach this one's election, if there is one.
+    /// The port on which this member listens for election traffic, or `None` without `peers`.
     pub fn election_port(&self) -> Option<u16> {
         let membership = self.membership().ok().flatten()?;
         Some(match self.cluster.elect_port_base {
@@ -205,7 +206,7 @@ impl Draft {
         );
     }
 
-    /// The setting that gives `port` to clients or replicas, if one does.
+    /// Names the setting that already uses `port` for clients or replicas, if any.
     pub(super) fn user_of_port(&self, port: u16) -> Option<&'static str> {
         let settings = &self.settings;
         let streams = self.ports_from(settings.replication_ports_from());
@@ -290,7 +291,7 @@ mod tests {
             ports(&format!("{short}\nelect_port_base = 16100")),
             [(16100, 6004), (16100, 7004), (9, 6004)]
         );
-        // A single port that is not the client port is the election's.
+        // If an entry's only port is not the client port, it is taken as the election port.
         assert_eq!(
             ports("peers = 'a@h:7000,b@i:7001'"),
             [(7000, 7000), (7001, 7001)]

@@ -2,7 +2,7 @@
 
 use super::sources::Draft;
 
-/// Its name as a flag and in a `redis.conf`.
+/// The name of `[metrics] listen` as a flag and in a `redis.conf`.
 pub const NAME: &str = "metrics-listen";
 
 impl Draft {

@@ -3,7 +3,7 @@
 use super::kind::Invalid;
 pub use crate::compat::Monitoring;
 
-/// A percentile from 0 to 100. Compares by its bits: it is no NaN.
+/// A percentile from 0 to 100. It is never NaN, so it is stored and compared as bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Percentile(u64);
 
@@ -18,7 +18,7 @@ impl Percentile {
     }
 }
 
-/// Most percentiles; `INFO` shows each for each command.
+/// The maximum number of percentiles. `INFO` prints all of them for every command.
 const MAX_PERCENTILES: usize = 100;
 
 /// Reads percentiles separated by spaces.

@@ -4,7 +4,7 @@
 use super::kind::Invalid;
 use kevy_engine::EventClasses;
 
-/// The set that `text` names.
+/// Parses the event class letters in `text`.
 ///
 /// # Errors
 /// A letter that stands for no class.

@@ -1,13 +1,13 @@
-//! `[replication]`: what this node is to others, where its replicas connect, what it demands of them.
+//! `[replication]`: the node's role, its replication ports, and its requirements on replicas.
 
 use super::kind::Invalid;
 pub use crate::compat::Replication;
 use crate::internal::Settings;
 
-/// From the port to the replication port of shard 0, unless it is set.
+/// The default replication port is the client port plus this offset.
 #[doc(hidden)]
 pub const OFFSET_FROM_PORT: u16 = 10_000;
-/// Before an `upstream` whose port is that of the primary's clients. The server there says whether it is a kevy or a Redis.
+/// The prefix of an `upstream` that names the primary's client port. The handshake then shows whether the primary is kevy or Redis.
 #[doc(hidden)]
 pub const CLIENT_PORT_SCHEME: &str = "redis://";
 /// Longest host name (RFC 1035).
@@ -18,7 +18,7 @@ named_choices! {
     ReplicationRole {
         /// The node does not replicate.
         Standalone = "standalone",
-        /// Others follow it.
+        /// The node accepts replicas.
         Primary = "primary",
         /// The node follows another.
         Replica = "replica",
@@ -26,7 +26,7 @@ named_choices! {
 }
 
 impl Settings {
-    /// Replicas connect to this port, and readers of shard `i`'s view to this port + `i`, unless the node stands alone.
+    /// The port for replicas. This port + `i` streams the changes of shard `i` alone. A standalone node opens none of them.
     pub fn replication_port_base(&self) -> u16 {
         match self.replication.listen_port_base {
             // Validation rejects an overflow here whenever replication is on.
@@ -50,7 +50,7 @@ impl Settings {
     }
 }
 
-/// Reads `host:port`; nothing: not set.
+/// Parses `host:port` or `redis://host:port`. Empty text means unset.
 pub(super) fn parse_upstream(text: &str) -> Result<Option<String>, Invalid> {
     if text.is_empty() {
         return Ok(None);

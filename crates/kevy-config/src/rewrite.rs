@@ -1,5 +1,4 @@
-//! `CONFIG REWRITE`: the settings in force, written into the configuration file that is there. Comments, order and what
-//! says the same already stay as they are.
+//! `CONFIG REWRITE`: writes the current settings into the existing configuration file. Comments, order and unchanged values are preserved.
 
 use super::{ConfigFile, Inputs, redis};
 pub use crate::compat::rewritten;
@@ -7,13 +6,13 @@ use crate::internal::{Configuration, Row, Settings, rows};
 use toml_edit::{DocumentMut, Item, Table, Value};
 
 impl Settings {
-    /// The text of a configuration file, changed so that it gives these settings.
+    /// Returns the text of a configuration file, updated so that it yields these settings.
     ///
-    /// Only what the file would give otherwise is written: a value that is the same in another notation stays, and so does a
-    /// missing one that is the default. `threads = 0` stays, since it gives what the machine has.
+    /// Only settings that differ from the file are written. An equal value in another notation stays, and an omitted
+    /// default stays omitted. `threads = 0` stays too, since it resolves to the number of cores.
     ///
     /// # Errors
-    /// If the text is no configuration file any more, or the new one would not give the settings.
+    /// If the text is no longer a valid configuration file, or the new text would not yield these settings.
     pub fn rewritten(&self, text: &str) -> Result<String, String> {
         if self.launch.has_include_flag {
             return Err(
@@ -28,7 +27,7 @@ impl Settings {
         let text = self.replication.credentials.rewritten(&text)?;
         let mut after = resolved(&text, self)?;
         let differing = rows().find(|row| row.toml_text(&after) != row.toml_text(self));
-        // These fields have no rows of their own, so they take no part in the comparison.
+        // These fields are not in the settings table, so they are excluded from the comparison.
         after.launch = self.launch;
         (after.server.optional_addresses).clone_from(&self.server.optional_addresses);
         (after.persistence.redis_files).clone_from(&self.persistence.redis_files);
@@ -43,7 +42,8 @@ impl Settings {
     }
 }
 
-/// Whether a setting has to be written. `before` is what the file gives on a machine with as many cores as threads.
+/// Whether a setting has to be written. `before` holds the file's current settings, with `threads = 0` resolved to the
+/// running thread count.
 pub(super) fn must_write(row: Row, wanted: &Settings, before: &Settings) -> bool {
     row.toml_text(wanted) != row.toml_text(before)
         || (row.name == "threads" && wanted.launch.overrides_threads)
@@ -92,7 +92,7 @@ pub(super) fn file_of(text: &str) -> ConfigFile {
     }
 }
 
-/// What a file gives, on this machine.
+/// Resolves a file's text into settings, using the current thread count as the number of cores.
 pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Settings, String> {
     if redis::has_includes(text) {
         return Err("the file includes others; convert it with `kevy check-config`".into());
@@ -108,7 +108,7 @@ pub(super) fn resolved(text: &str, settings: &Settings) -> Result<Settings, Stri
     .map_err(|faults| faults.first().map(ToString::to_string).unwrap_or_default())
 }
 
-/// Writes one value, or takes it out; what stands around it stays.
+/// Sets or removes one key, preserving the comments and whitespace around a replaced value.
 fn put(document: &mut DocumentMut, row: Row, value: Option<String>) -> Result<(), String> {
     let section = document
         .entry(row.section)
@@ -144,7 +144,7 @@ mod tests {
         super::resolved(text, &settings.into()).map(|live| Settings::from(&live))
     }
 
-    /// A value that the row does not have by default.
+    /// A non-default value for the setting.
     fn other_value(row: &Directive) -> String {
         match &row.kind {
             Kind::Integer { .. } if row.name == "port" => "1".into(),
@@ -175,10 +175,10 @@ mod tests {
     }
 
     #[test]
-    fn every_directive_can_be_read_again() {
+    fn every_directive_round_trips_through_a_rewrite() {
         let mut all = base();
         for row in directives() {
-            // Some values are refused together with others, or in this version.
+            // Skip the settings whose test value is unsupported, or is not valid without other settings.
             if matches!(
                 row.name,
                 "appendonly"
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_order_and_notation_stay() {
+    fn a_rewrite_preserves_comments_order_and_notation() {
         let before = "# mine\n[monitoring]\nslowlog_max_len = 5 # few\n\n[server]\n# much\nmaxmemory = \"1024mb\"\nhz = 20\n";
         let mut settings = base();
         settings.server.maxmemory = 1 << 30;
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_was_cleared_leaves_the_file() {
+    fn a_rewrite_removes_a_cleared_setting_from_the_file() {
         let before = "[replication]\nrole = \"replica\"\nupstream = \"a:1\"\n";
         assert_eq!(
             rewritten(before, &base()).unwrap(),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_broken_by_now_is_left_alone() {
+    fn rewriting_an_invalid_file_fails() {
         assert!(rewritten("[server\n", &base()).is_err());
         assert!(rewritten("[server]\nprot = 1\n", &base()).is_err());
     }

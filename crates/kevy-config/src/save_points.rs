@@ -2,7 +2,7 @@
 
 use super::kind::Invalid;
 
-/// A snapshot is due when so many changes were made and so much time has passed since the last.
+/// A snapshot is due once both the time and the number of changes since the last snapshot reach these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {
     /// The seconds since the last snapshot.
@@ -11,10 +11,9 @@ pub struct SavePoint {
     pub changes: u64,
 }
 
-/// Most save points.
 const MAX_SAVE_POINTS: usize = 64;
 
-/// Reads `<seconds> <changes> <seconds> <changes> ...`; nothing: no snapshots.
+/// Parses `<seconds> <changes> <seconds> <changes> ...`. Empty text means no save points.
 pub(super) fn parse_save_points(text: &str) -> Result<Vec<SavePoint>, Invalid> {
     const INVALID: Invalid = Invalid::Because("Invalid save parameters");
     let words: Vec<&str> = text.split_ascii_whitespace().collect();

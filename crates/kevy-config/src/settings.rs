@@ -13,7 +13,7 @@ use kevy_engine::EventClasses;
 use kevy_engine::keyspace::Policy;
 use kevy_engine::value::EncodingLimits;
 
-/// Everything that is set, checked as a whole by [`Configuration::resolve`](crate::internal::Configuration::resolve).
+/// All settings, validated together by [`Configuration::resolve`](crate::internal::Configuration::resolve).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `[server]`.
@@ -111,9 +111,9 @@ pub struct Server {
     pub tracking_table_max_keys: u64,
     /// In milliseconds.
     pub busy_reply_threshold: u64,
-    /// The addresses of `bind` that were written with a `-`: the machine need not have them.
+    /// The `bind` addresses with a leading `-`. They are skipped if the host does not have them.
     pub optional_addresses: Vec<IpAddr>,
-    /// How many databases clients may name.
+    /// The number of databases that clients can select.
     pub databases: u32,
     /// `shutdown-timeout`, in seconds.
     pub shutdown_timeout: u64,
@@ -248,7 +248,7 @@ pub struct Cluster {
     pub enabled: bool,
     /// See [`Settings::port_base`].
     pub port_base: Option<u16>,
-    /// Host that clients are told; `None`: the address they connected to.
+    /// The host announced to clients. With `None`, it is the address that they connected to.
     pub announce_host: Option<String>,
     /// See [`Settings::announce_port_base`].
     pub announce_port_base: Option<u16>,
@@ -256,7 +256,7 @@ pub struct Cluster {
     pub node_id: Option<String>,
     /// The table of members as it was given; see [`Settings::membership`].
     pub peers: Option<String>,
-    /// 0: see [`Settings::election_port`].
+    /// The election port, or 0 to derive it; see [`Settings::election_port`].
     pub elect_port_base: u16,
     /// The table of scopes as it was given; see [`Settings::scopes`].
     pub scopes: Option<String>,
@@ -303,15 +303,15 @@ impl Default for Cluster {
 pub struct Persistence {
     /// Whether writes are logged to disk.
     pub aof: bool,
-    /// When what was logged is made durable.
+    /// When the log is synced to disk.
     pub appendfsync: AppendFsync,
-    /// By how many percent of the last snapshot's size the log grows until the next snapshot; 0: never.
+    /// The log growth that triggers a snapshot, as a percentage of the last snapshot's size; 0: never.
     pub auto_aof_rewrite_percentage: u32,
-    /// Below this size the log is left alone, in bytes.
+    /// The minimum log size for an automatic snapshot, in bytes.
     pub auto_aof_rewrite_min_size: u64,
     /// The save points at which additional snapshots are taken.
     pub save: Vec<SavePoint>,
-    /// The files of Redis in `dir` that a first start loads; the first that exists counts.
+    /// The Redis files in `dir` to import at the first start. Only the first that exists is loaded.
     pub redis_files: Vec<String>,
     /// The RDB file in `dir` that a server without a log saves.
     pub dbfilename: String,
@@ -351,7 +351,7 @@ impl Default for Persistence {
 )]
 pub struct Replication {
     pub role: ReplicationRole,
-    /// 0: see [`Settings::replication_port_base`].
+    /// The replication port, or 0 to derive it; see [`Settings::replication_port_base`].
     pub listen_port_base: u16,
     /// `host:port`, the port being the primary's `listen_port_base`, or `redis://host:port`; set if and only if the node is a replica.
     pub upstream: Option<String>,
@@ -362,7 +362,7 @@ pub struct Replication {
     pub replica_read_only: bool,
     /// In milliseconds; 0 allows any staleness.
     pub replica_max_staleness_ms: u64,
-    /// 0: none.
+    /// 0 disables the check.
     pub min_replicas_to_write: u32,
     pub min_replicas_max_lag_ms: u64,
     pub single_source: bool,
@@ -392,7 +392,7 @@ impl Default for Replication {
 }
 
 impl Replication {
-    /// The priority that Redis Sentinel is told. Unless it is set, a server that follows a Redis is not promoted.
+    /// The priority reported to Redis Sentinel. While following a Redis it defaults to 0, which prevents promotion.
     pub fn priority(&self, follows_redis: bool) -> u32 {
         self.replica_priority
             .unwrap_or(if follows_redis { 0 } else { 100 })
@@ -409,8 +409,8 @@ pub struct Metrics {
 /// What `CONFIG REWRITE` must know about how the server was started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
-    /// The host says that `threads` is not the number of its cores, so a rewritten file must state it.
+    /// Whether `threads` differs from the number of cores, so that a rewritten file must state it.
     pub overrides_threads: bool,
-    /// Files were named by `--include`, which would be read again behind a rewritten file.
+    /// Whether `--include` was given. Its files would be read after a rewritten file, and override it.
     pub(crate) has_include_flag: bool,
 }

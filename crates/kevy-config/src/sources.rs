@@ -1,5 +1,5 @@
-//! From text to [`Settings`]: the file, then the environment, then the flags, each overriding what came before; then the
-//! rules that bind several settings together. Faults are gathered on the way, never reported one by one.
+//! Builds [`Settings`] from the file, then the environment, then the flags, each overriding the previous. Checks across
+//! several settings follow. All errors are collected and reported together.
 
 use super::fault::{Fault, Origin, nearest, plain, quoted};
 use super::kind::Invalid;
@@ -8,19 +8,19 @@ use super::{Include, MAX_SHARDS};
 use crate::internal::{Row, Settings, rows};
 use std::collections::BTreeMap;
 
-/// What the user wrote, as text.
+/// The unparsed configuration from all sources.
 #[derive(Clone, Debug, Default)]
 pub struct Inputs {
     /// The configuration file, if there is one.
     pub file: Option<ConfigFile>,
     /// The environment. Only names that start with `KEVY_` are looked at; an empty value counts as unset.
     pub environment: Vec<(String, String)>,
-    /// Flags of the table with their values; see [`implied_value`](crate::Directive::implied_value) for those without. A name of Redis stands
-    /// without dashes.
+    /// The flags with their values; see [`implied_value`](crate::Directive::implied_value) for flags given without one.
+    /// A flag that uses a Redis directive's name is stored without its leading dashes.
     pub flags: Vec<(&'static str, String)>,
 }
 
-/// A configuration file that somebody else has read.
+/// A configuration file that the caller has read.
 #[derive(Clone, Debug)]
 pub struct ConfigFile {
     /// Its name, as messages show it.
@@ -29,21 +29,21 @@ pub struct ConfigFile {
     pub text: String,
 }
 
-/// Settings in the making.
+/// The settings while they are being resolved, with the errors and warnings so far.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) settings: Settings,
     pub(super) faults: Vec<Fault>,
     pub(super) warnings: Vec<Fault>,
     pub(super) deferred: DeferredDirectives,
-    /// Who set a directive last, by its name.
+    /// The origin of each directive's latest value, by name.
     origins: BTreeMap<&'static str, Origin>,
     /// Directives with an invalid value. Checks across several settings skip them.
     faulty: Vec<&'static str>,
 }
 
 impl Draft {
-    /// Reads and judges all inputs.
+    /// Reads and validates all inputs.
     pub(super) fn of(inputs: &Inputs, usable_cores: usize, include: Include<'_>) -> Self {
         let mut draft = Self::default();
         if let Some(file) = inputs
@@ -64,12 +64,12 @@ impl Draft {
         draft
     }
 
-    /// Sets one directive, or notes why not.
+    /// Sets one directive, or records an error if the value is invalid.
     pub(super) fn set(&mut self, row: Row, text: &str, origin: Origin) {
         self.set_as(row, &key_of(row), text, origin);
     }
 
-    /// As [`Draft::set`]; a fault calls the directive `name`.
+    /// Like [`Draft::set`], but error messages refer to the directive as `name`.
     pub(super) fn set_as(&mut self, row: Row, name: &str, text: &str, origin: Origin) {
         match row.set(&mut self.settings, text) {
             Ok(()) => {
@@ -104,12 +104,12 @@ impl Draft {
         self.warnings.push(Fault::new(origin, problem, advice));
     }
 
-    /// Whether any of these directives has a fault of its own.
+    /// Whether any of these directives had an invalid value.
     pub(super) fn any_faulty(&self, names: &[&str]) -> bool {
         self.faulty.iter().any(|name| names.contains(name))
     }
 
-    /// Where the first of these directives that somebody set was set.
+    /// The origin of the first of these directives that was set.
     pub(super) fn origin_of(&self, names: &[&str]) -> Origin {
         let set = names.iter().find_map(|name| self.origins.get(name));
         set.cloned().unwrap_or(Origin::Default)
@@ -160,7 +160,7 @@ impl Draft {
     }
 }
 
-/// A row as it stands in `kevy.toml`.
+/// Formats a setting as `[section] key`, for messages.
 pub(super) fn key_of(row: Row) -> String {
     format!("[{}] {}", row.section, row.key)
 }
@@ -170,9 +170,9 @@ pub(super) fn variable(name: &str) -> String {
     format!("KEVY_{}", name.replace('-', "_").to_ascii_uppercase())
 }
 
-/// Whether a variable that starts with `KEVY_` is none of the server's: `KEVY_CONFIG` is the binary's, `KEVY_BLESS` and
-/// `KEVY_TEST_*` are the tests', and Kubernetes describes a service called `kevy` to every pod by `KEVY_SERVICE_HOST`,
-/// `KEVY_PORT=tcp://10.0.0.1:6004`, `KEVY_PORT_6004_TCP` and the like.
+/// Whether a `KEVY_` variable is known not to be a setting. The binary reads `KEVY_CONFIG`, and the tests read
+/// `KEVY_BLESS` and `KEVY_TEST_*`. For a service called `kevy`, Kubernetes sets `KEVY_SERVICE_HOST`,
+/// `KEVY_PORT=tcp://10.0.0.1:6004`, `KEVY_PORT_6004_TCP` and the like in every pod.
 fn is_foreign(name: &str, value: &str) -> bool {
     let starts = |prefix| name.starts_with(prefix);
     match name {

@@ -5,13 +5,13 @@
 /// The byte `b` is represented by the character with this number plus `b`.
 const FIRST_ESCAPE: u32 = 0x0010_fe00;
 
-/// The text of a file.
+/// Decodes a file as UTF-8, escaping invalid bytes.
 pub fn decode(bytes: &[u8]) -> String {
     let escape = |byte: &u8| char::from_u32(FIRST_ESCAPE + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            // A file's own characters of that area are escaped too, so that they come back unchanged.
+            // Characters that already lie in the escape range are escaped too, so that they round-trip.
             if escaped_byte(character).is_some() {
                 text.extend(character.to_string().as_bytes().iter().filter_map(escape));
             } else {
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_come_back_unchanged() {
+    fn arbitrary_bytes_round_trip_through_decode_and_encode() {
         let all: Vec<u8> = (0..=255).collect();
         for bytes in [&all, "größe \u{10fe41}".as_bytes(), b"\xf4\x8f"] {
             assert_eq!(encode(&decode(bytes)), bytes);

@@ -1,11 +1,11 @@
-//! What must hold between several settings. A setting with a fault of its own is not judged again here.
+//! Checks that span several settings. A setting that already has an error is not reported again.
 
 use super::ReplicationRole;
 use super::sources::Draft;
 use core::ops::RangeInclusive;
 
 impl Draft {
-    /// Judges the settings as a whole, once `threads` is known.
+    /// Validates the settings together, once `threads` is known.
     pub(super) fn check_together(&mut self) {
         self.check_accept_shards();
         self.check_no_port();
@@ -76,7 +76,7 @@ impl Draft {
         }
     }
 
-    /// The shards' ports end at `base + threads`, which must be a port.
+    /// Checks that the last shard's port, `base + threads`, does not exceed 65535.
     fn check_ports_exist(&mut self, key: &str, base: u16, names: &[&str]) {
         let threads = self.settings.server.threads;
         if base.checked_add(threads).is_none() {
@@ -172,7 +172,7 @@ impl Draft {
         self.fault(self.origin_of(&names), taken, advice);
     }
 
-    /// One port for each shard.
+    /// The range of one port per shard, starting at `first`.
     pub(super) fn ports_from(&self, first: u32) -> RangeInclusive<u32> {
         first..=first + u32::from(self.settings.server.threads.max(1)) - 1
     }

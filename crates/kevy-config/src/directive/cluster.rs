@@ -10,16 +10,15 @@ use kevy_proto::election::MAX_NODE_ID_BYTES;
 /// Longest host name (RFC 1035).
 const HOST_MAX_BYTES: usize = 253;
 
-/// Longest table of members: 31 with long names.
+/// The longest `peers` value. It fits 31 members with long names.
 const PEERS_MAX_BYTES: usize = 16 * 1024;
 
-/// Longest table of scopes: 64 with long prefixes.
+/// The longest `scopes` value. It fits 64 scopes with long prefixes.
 const SCOPES_MAX_BYTES: usize = 16 * 1024;
 
 /// Longest name of a Sentinel service.
 const SERVICE_NAME_MAX_BYTES: usize = 255;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "cluster",

@@ -1,11 +1,11 @@
-//! `[encoding]`: up to which sizes collections are kept compactly. Values keep the form they have until they next change.
+//! `[encoding]`: the size limits of compact encodings. Existing values keep their encoding until they next change.
 
 use super::super::kind::{Field, Kind};
 use super::fields::number;
 use super::{Directive, I32_MAX, I64_MAX, ROW};
 use crate::internal::Settings;
 
-/// One of the engine's limits, a number.
+/// Accessors for a numeric encoding limit.
 macro_rules! limit {
     ($field:ident: $type:ty) => {
         Field {
@@ -15,7 +15,7 @@ macro_rules! limit {
     };
 }
 
-/// One of the engine's limits, in bytes.
+/// Accessors for an encoding limit in bytes.
 macro_rules! limit_bytes {
     ($field:ident) => {
         Field {
@@ -25,7 +25,6 @@ macro_rules! limit_bytes {
     };
 }
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "encoding",

@@ -1,6 +1,6 @@
-//! How the tables say which field of the settings a row stands for.
+//! Macros that build the accessors from a directive to its field in `Settings`.
 
-/// A number stored as the named type; the bounds of its row keep it from being cut.
+/// A number stored as the given type. The directive's bounds ensure that the cast does not truncate.
 macro_rules! number {
     ($section:ident.$field:ident: $type:ty) => {
         Field {

@@ -6,7 +6,6 @@ use super::{Directive, I32_MAX, Live, ROW};
 use crate::internal::Settings;
 use kevy_engine::keyspace::Policy;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "server",

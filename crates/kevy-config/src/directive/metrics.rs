@@ -5,7 +5,6 @@ use crate::internal::Settings;
 use crate::kind::{Invalid, Kind};
 use crate::metrics;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[Directive {
     section: "metrics",
     key: "listen",

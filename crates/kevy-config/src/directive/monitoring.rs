@@ -7,7 +7,6 @@ use super::fields::{number, plain};
 use super::{Directive, I64_MAX, ROW};
 use crate::internal::Settings;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "monitoring",

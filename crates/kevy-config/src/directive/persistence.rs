@@ -8,7 +8,6 @@ use super::{Directive, I32_MAX, I64_MAX, Live, ROW};
 use crate::configuration::is_file_name;
 use crate::internal::Settings;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "persistence",

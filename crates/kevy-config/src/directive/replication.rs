@@ -1,4 +1,4 @@
-//! `[replication]`: what this node is to others.
+//! `[replication]`: the node's role and its replication settings.
 
 use super::super::ReplicationRole;
 use super::super::kind::{Field, Kind};
@@ -7,7 +7,6 @@ use super::fields::{choice, number, optional_number, plain};
 use super::{Directive, I32_MAX, I64_MAX, Live, RESTART, ROW};
 use crate::internal::Settings;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "replication",

@@ -26,7 +26,7 @@ pub fn rows() -> impl Iterator<Item = Row> + Clone {
     tables.into_iter().flatten()
 }
 
-/// The row of a name in lower case.
+/// Finds a setting by its lower-case name or alias.
 pub(crate) fn row_named(name: &str) -> Option<Row> {
     rows().find(|row| row.names().any(|own| own == name))
 }
@@ -69,7 +69,7 @@ impl Directive<Settings> {
         Some(self.mark_optional(self.kind.toml_text(settings)?, "\"", settings))
     }
 
-    /// Puts a `-` before each address that the machine need not have.
+    /// Prefixes `-` to each optional `bind` address, which is skipped if the host does not have it.
     fn mark_optional(&self, text: String, delimiter: &str, settings: &Settings) -> String {
         if !self.is_addresses() {
             return text;

@@ -8,7 +8,6 @@ use crate::internal::Settings;
 use crate::kind::{Field, Kind};
 use kevy_proto::log::MAX_DATABASES;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "server",

@@ -8,12 +8,11 @@ use crate::internal::Settings;
 
 /// Longest path of a Unix socket: `sun_path` holds 108 bytes, the last of them zero (unix(7)).
 const SOCKET_PATH_MAX_BYTES: usize = 107;
-/// Longest directory, well below `PATH_MAX` so that file names fit behind it.
+/// The longest `dir`, well below `PATH_MAX` so that file names can be appended.
 const DIR_MAX_BYTES: usize = 1024;
-/// Smallest limits on what a client may send, as in Redis.
+/// The minimum of `proto-max-bulk-len` and `client-query-buffer-limit`, as in Redis.
 const MIN_CLIENT_LIMIT_BYTES: u64 = 1 << 20;
 
-/// The rows.
 pub(super) static ROWS: &[Directive<Settings>] = &[
     Directive {
         section: "server",

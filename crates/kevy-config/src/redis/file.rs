@@ -7,15 +7,15 @@ use crate::sources::{ConfigFile, Draft, Inputs};
 use crate::text::was_utf8;
 use kevy_proto::resp::{Decoded, Decoder};
 
-/// How many files may be included in all. It also ends a file that includes itself.
+/// The maximum total number of included files. It also stops include cycles.
 const MAX_INCLUDED_FILES: usize = 64;
-/// After this many faults the file is probably something else, and no further line is read.
+/// Parsing stops after this many errors, since the file is probably not a configuration file.
 const MAX_FAULTS: usize = 50;
 
-/// What precedes a directive that Redis would refuse. Redis takes the line for a comment.
+/// The prefix of a kevy-only directive. Redis would refuse the directive, but treats the prefixed line as a comment.
 pub(super) const KEVY_ONLY: &str = "#@kevy ";
 
-/// What Redis assumes where kevy's own default differs, and a client or an operator would notice.
+/// Redis's defaults that differ from kevy's in a way that clients or operators would notice.
 const REDIS_DEFAULTS: [(&str, &str); 5] = [
     ("port", "6379"),
     ("dir", "."),
@@ -39,7 +39,7 @@ pub(crate) fn is_redis_conf(file: &ConfigFile) -> bool {
     }
 }
 
-/// A line may also end with a carriage return alone.
+/// Splits text into lines. A lone carriage return also ends a line.
 pub(super) fn lines(text: &str) -> impl DoubleEndedIterator<Item = &str> {
     text.lines().flat_map(|line| line.split('\r'))
 }
@@ -63,7 +63,7 @@ pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()
     if !was_utf8(line) {
         return Err(());
     }
-    // The leading space makes any line an inline request.
+    // The leading space makes the RESP decoder parse the line as an inline command, even if it starts with `*`.
     let request = format!(" {line}\n");
     let mut decoder = Decoder::default();
     let Ok(Decoded::Request { .. }) = decoder.decode(request.as_bytes()) else {
@@ -78,16 +78,17 @@ pub(super) fn split_line(line: &str) -> Result<Option<(String, Vec<String>)>, ()
         .map(|name| (name.to_ascii_lowercase(), words.collect())))
 }
 
-/// What is kept from line to line, and from file to file.
+/// The parser state that carries over between lines and included files.
 struct Reading<'a> {
     include: Include<'a>,
     included: usize,
-    /// Lines of `save` add up.
+    /// The save points accumulated from all `save` lines so far.
     save: String,
 }
 
 impl Draft {
-    /// Takes over Redis's defaults, and then what its file and the files of `--include` say. Without a `redis.conf`, kevy's defaults stay, as under any flag.
+    /// Applies Redis's defaults, then the `redis.conf`, then the files of `--include`. Without a `redis.conf`, kevy's
+    /// defaults stay: like other flags, `--include` does not change them.
     pub(crate) fn read_redis_confs(&mut self, inputs: &Inputs, include: Include<'_>) {
         let file = inputs.file.as_ref().filter(|file| is_redis_conf(file));
         let flags = || inputs.flags.iter().filter(|(flag, _)| *flag == INCLUDE);

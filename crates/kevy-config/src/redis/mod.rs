@@ -1,7 +1,7 @@
 //! Settings under Redis's names, from a `redis.conf`, a flag or a variable.
 //!
-//! A name is a row of the table, one that needs translating, one without meaning here, or one that promises a protection which
-//! kevy does not give. The last kind refuses the start.
+//! A Redis directive is either in the settings table, translated, ignored, or a security feature that kevy lacks. The
+//! last kind prevents the server from starting.
 
 mod file;
 mod rewrite;
@@ -24,7 +24,7 @@ pub(super) use rewrite::{has_includes, rewritten_conf, with_text};
 const IGNORED: &str = include_str!("ignored.txt");
 /// The directive, and the flag, that names further files.
 pub const INCLUDE: &str = "include";
-/// Directives that promise protection. So does every `tls-*`.
+/// Security directives that kevy cannot honour. Every `tls-*` is treated the same way.
 const PROTECTIONS: [&str; 3] = ["user", "aclfile", "rename-command"];
 /// The names of the files that a first start loads, in the order of [`DeferredDirectives::files`].
 const FILE_NAMES: [&str; 3] = ["appenddirname", "appendfilename", "dbfilename"];
@@ -47,13 +47,13 @@ const OPEN_RULES: [&str; 10] = [
 pub(super) struct DeferredDirectives {
     /// The file is a `redis.conf`, so Redis's defaults apply.
     has_redis_defaults: bool,
-    /// The last `appendonly` under that name, and where it stands.
+    /// The value and origin of the last `appendonly` directive. `aof` and `--no-aof` do not count.
     appendonly: Option<(bool, Origin)>,
     /// Where `protected-mode` was turned on, unless it was turned off later.
     protected_mode: Option<Origin>,
     /// The values of [`FILE_NAMES`].
     files: [Option<String>; 3],
-    /// Directives that were ignored, each once, and where the first stands.
+    /// The distinct directives that were ignored, and the origin of the first.
     ignored: Vec<&'static str>,
     first_ignored: Option<Origin>,
 }
@@ -101,7 +101,7 @@ pub(super) fn is_known(name: &str) -> bool {
 }
 
 impl Draft {
-    /// Takes over one directive; `name` is in lower case, and the words of `value` are separated by spaces.
+    /// Applies one directive. `name` is in lower case, and the words of `value` are separated by spaces.
     pub(super) fn set_by_name(&mut self, name: &str, value: &str, origin: Origin) {
         if let Some(at) = FILE_NAMES.iter().position(|known| *known == name) {
             return self.name_file(at, value, origin);
@@ -125,7 +125,7 @@ impl Draft {
                 let problem = format!("protected-mode cannot be {}", quoted(value));
                 self.fault(origin, problem, "give yes or no");
             }
-            // kevy tells systemd of its state whenever systemd asks.
+            // Nothing to set: kevy notifies systemd whenever `NOTIFY_SOCKET` is set.
             "supervised" if is("systemd") || is("auto") => {}
             "requirepass" | "aclfile" if value.is_empty() => {}
             "tls-port" if is("0") => {}
@@ -176,7 +176,7 @@ impl Draft {
         self.deferred.files[at] = Some(value.into());
     }
 
-    /// `replicaof host port`, with the port of the primary's clients.
+    /// Applies `replicaof host port`, where `port` is the primary's client port.
     fn follow(&mut self, value: &str, origin: Origin) {
         let words: Vec<&str> = value.split_ascii_whitespace().collect();
         let (role, upstream) = match words[..] {
@@ -261,7 +261,7 @@ impl Draft {
                 file.clone_from(named);
             }
         }
-        // Redis would not read an append-only file, which may be long out of date.
+        // With `appendonly no`, load only the RDB file, as Redis does. An old AOF may be long out of date.
         if let Some((false, _)) = deferred.appendonly {
             files.drain(..FILE_NAMES.len() - 1);
         }

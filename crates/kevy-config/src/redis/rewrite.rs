@@ -1,5 +1,5 @@
-//! `CONFIG REWRITE` of a `redis.conf`: a setting that differs takes the place of its first line, or is appended. Redis must still
-//! start with the file, so what it does not know is written behind [`KEVY_ONLY`].
+//! `CONFIG REWRITE` of a `redis.conf`: a changed setting replaces its first line, or is appended. Redis must still
+//! start with the file, so directives that it does not know get the prefix [`KEVY_ONLY`].
 
 use super::file::{KEVY_ONLY, lines, split_line};
 use super::takes_several_words;
@@ -11,7 +11,7 @@ use core::fmt::Write as _;
 
 /// The settings that Redis 7.0 has under the same name and with the same meaning.
 const IN_REDIS_7: &str = include_str!("in_redis_7.txt");
-/// Settings that need Redis 7.2, or with which a Redis needs a cluster around it.
+/// Settings that not every Redis can use: they need Redis 7.2, or a Redis Cluster.
 const IN_SOME_REDIS: [&str; 3] = [
     "set-max-listpack-entries",
     "set-max-listpack-value",
@@ -19,7 +19,7 @@ const IN_SOME_REDIS: [&str; 3] = [
 ];
 const ROLE_NAMES: [&str; 2] = ["replication-role", "replication-upstream"];
 
-/// As [`Settings::rewritten`], without its last check.
+/// The `redis.conf` part of [`Settings::rewritten`], which then verifies the result.
 pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, String> {
     let before = resolved(text, wanted)?;
     let (old, new) = (&before, wanted);
@@ -45,7 +45,7 @@ pub(crate) fn rewritten_conf(text: &str, wanted: &Settings) -> Result<String, St
     Ok(text)
 }
 
-/// `text` with the directive of these names set to any `value`. An empty one is the default.
+/// Returns `text` with the directive of these `names` set to `value`, escaped as needed. A missing directive counts as empty.
 pub(crate) fn with_text(text: &str, names: &[&str], value: &str) -> String {
     let is_it = |line: &&str| names.contains(&&*name_of(line));
     let old = lines(text)
@@ -74,7 +74,7 @@ fn name_of(line: &str) -> String {
     split_line(line).ok().flatten().unwrap_or_default().0
 }
 
-/// `text` with `new` in place of the lines of these names.
+/// Replaces the lines of the directives in `names` with `new`, or appends `new` if there are none.
 fn with_lines(text: &str, names: &[&str], mut new: Vec<String>) -> String {
     let mut kept = Vec::new();
     for line in lines(text) {
@@ -88,7 +88,7 @@ fn with_lines(text: &str, names: &[&str], mut new: Vec<String>) -> String {
     kept.join("\n") + "\n"
 }
 
-/// `text` with the role and the upstream, which `replicaof` sets together.
+/// Rewrites the role and the upstream together, since one `replicaof` line sets both.
 fn with_role(text: &str, wanted: &Settings) -> String {
     let replication = &wanted.replication;
     let upstream = replication.upstream.as_deref();
@@ -112,7 +112,7 @@ fn with_role(text: &str, wanted: &Settings) -> String {
     )
 }
 
-/// The lines for a setting: what Redis can take of it, and then what only kevy can.
+/// Renders a setting as the nearest line that Redis accepts, if any, followed by a kevy-only line if that is not exact.
 fn lines_of(row: Row, wanted: &Settings, text: &str) -> Vec<String> {
     if row.toml_text(wanted).is_none() {
         return Vec::new();

@@ -43,7 +43,7 @@ fn warnings(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_file_has_the_defaults_of_redis() {
+fn an_empty_redis_conf_gets_the_defaults_of_redis() {
     let settings = read("# nothing").settings;
     assert_eq!((settings.server.port, &*settings.server.dir), (6379, "."));
     assert!(!settings.persistence.aof && !settings.reachable_from_outside());
@@ -105,7 +105,7 @@ fn a_converted_file_gives_the_same_settings() {
 }
 
 #[test]
-fn other_save_points_leave_appendonly_as_it_is() {
+fn rewriting_changed_save_points_leaves_appendonly_unchanged() {
     let text = "appendonly no\nsave 60 1\n";
     let mut settings = read(text).settings;
     settings.persistence.save[0].seconds = 10;
@@ -200,7 +200,7 @@ fn protected_mode_never_admits_more_than_redis_would() {
 }
 
 #[test]
-fn every_bad_line_is_reported_with_its_place() {
+fn every_bad_line_is_reported_with_its_file_and_line_number() {
     let found = faults(
         "hz 10\nmaxmemroy 1gb\nport 1 2\ndir \"open\nreplicaof h\ninclude none\ndbfilename ../a\ninclude loop.conf",
     );
@@ -238,7 +238,7 @@ fn every_setting_has_a_flag_and_a_variable_under_its_name() {
                 file: None,
             };
             let mut resolved = resolve(&inputs).unwrap();
-            // No save points, and nothing said about the log.
+            // An empty `save` without `appendonly` warns that the log is still on.
             assert_eq!(
                 resolved.warnings.drain(..).len(),
                 usize::from(name == "save")
@@ -318,7 +318,7 @@ fn a_file_is_not_rewritten_if_an_include_flag_is_given() {
 }
 
 #[test]
-fn a_rewrite_hides_from_redis_what_only_kevy_knows() {
+fn a_rewrite_writes_kevy_only_settings_as_lines_that_redis_treats_as_comments() {
     let old = "appendonly yes\n";
     for (setting, written) in [
         ("replicaof ::1 7", "replicaof ::1 7"),

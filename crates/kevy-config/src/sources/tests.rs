@@ -1,4 +1,4 @@
-//! Faults, precedence and what settings demand of each other, from the outside: inputs in, settings or lines out.
+//! Black-box tests of error messages, source precedence and checks across settings.
 
 use super::super::fault::Fault;
 use super::super::{ConfigFile, Inputs, ReplicationRole, Settings};
@@ -70,7 +70,7 @@ fn accept_shards_comes_from_each_source() {
 }
 
 #[test]
-fn every_kind_is_read_from_the_file() {
+fn every_value_type_is_parsed_from_toml() {
     let settings = resolved(&file(
         r#"
         [server]
@@ -220,7 +220,7 @@ fn broken_toml_is_reported_once_per_line_and_hides_no_other_fault() {
 }
 
 #[test]
-fn all_faults_of_all_sources_come_at_once() {
+fn errors_from_the_file_environment_and_flags_are_reported_together() {
     let mut inputs = file("[server]\nport = 70000\nmaxclient = 5");
     inputs.environment = environment(&[("KEVY_PROT", "1"), ("KEVY_THREADS", "many")]).environment;
     inputs.flags = flags(&[("--port", "1003"), ("--maxclients", "all")]).flags;
@@ -260,7 +260,7 @@ fn an_invalid_setting_causes_no_follow_up_faults() {
 }
 
 #[test]
-fn cluster_ports_must_exist_and_leave_the_main_port_alone() {
+fn cluster_ports_must_be_in_range_and_not_overlap_the_main_port() {
     let cluster = |text: &str| {
         file(&format!(
             "[server]\nport = 7003\n[cluster]\nenabled = true\n{text}"
@@ -382,7 +382,7 @@ fn replication_faults_name_their_line() {
 }
 
 #[test]
-fn the_environment_is_searched_for_typing_errors_but_not_for_other_peoples_variables() {
+fn misspelled_variables_warn_but_kubernetes_and_test_variables_do_not() {
     let quiet = environment(&[
         ("PATH", "/bin"),
         ("KEVY_CONFIG", "kevy.toml"),
@@ -407,14 +407,14 @@ fn the_environment_is_searched_for_typing_errors_but_not_for_other_peoples_varia
 }
 
 #[test]
-fn there_is_a_log_unless_it_is_switched_off() {
+fn aof_is_on_unless_a_flag_or_variable_turns_it_off() {
     assert!(resolved(&flags(&[])).persistence.aof);
     assert!(!resolved(&flags(&[("--no-aof", "false")])).persistence.aof);
     assert!(!resolved(&environment(&[("KEVY_AOF", "0")])).persistence.aof);
 }
 
 #[test]
-fn no_text_makes_the_reader_panic() {
+fn random_input_gives_one_line_errors_and_never_panics() {
     let pieces = [
         "[server]", "port", "=", "\n", "\"", "[", "]", "{", "}", "0o9", "\u{e9}", "\u{0}", "'''",
         ".", "bind", "1",

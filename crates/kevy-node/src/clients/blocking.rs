@@ -53,7 +53,7 @@ impl Blocking {
     }
 }
 
-/// What a blocked session waits for.
+/// The state of a session that waits in a blocking command.
 #[derive(Debug)]
 pub(crate) struct Blocked {
     /// The request that waits for keys. `None` if the session waits only for its deadline.
@@ -83,7 +83,7 @@ impl Clients {
         session.awaits_replicas = Some(Arc::clone(&self.blocking.counter));
     }
 
-    /// Lets a session wait; after `timeout` it is told `timeout_reply`.
+    /// Blocks a session. If `timeout` passes first, the session gets `timeout_reply`.
     pub(crate) fn block_for(
         &mut self,
         env: &Env,
@@ -122,7 +122,7 @@ impl Clients {
         Some((id, key))
     }
 
-    /// The waiters of these keys cannot be served now.
+    /// Requeues ready keys whose blocked clients cannot be served now.
     pub(crate) fn postpone_ready_keys(&mut self, keys: Vec<(ShardId, DatabaseKey)>) {
         self.blocking
             .ready
@@ -178,13 +178,13 @@ impl Clients {
         }
     }
 
-    /// Ends the wait of a session that is about to go, without a reply. False if it does not wait, or its reply is in the mail.
+    /// Cancels the wait of a closing session without a reply. Returns false if it is not blocked, or was served and its
+    /// reply is in transit.
     pub(crate) fn abandon_waiting(&mut self, session: &mut Session) -> bool {
         let Some(blocked) = &session.blocked else {
             return false;
         };
-        // Remove the deadline even if the reply is in the mail: the slot may have a new session by
-        // the deadline.
+        // Remove the deadline even if the client was served already: the slot may have a new session by the deadline.
         self.blocking.remove_deadline(blocked, session.slot);
         let is_cancelled = blocked.cancel(&mut self.leftovers);
         if is_cancelled {
@@ -193,7 +193,8 @@ impl Clients {
         is_cancelled
     }
 
-    /// Unblocks a session with `error`, or as if its time were over. False if it does not wait, or its reply is in the mail.
+    /// Unblocks a session with `error`, or as if it had timed out. Returns false if it is not blocked, or was served
+    /// and its reply is in transit.
     fn interrupt(
         &mut self,
         env: &mut Env,
@@ -218,7 +219,7 @@ impl Clients {
             metrics.stats().count_error(error);
         }
         if session.is_listening() {
-            // Messages that were published earlier may still be in the mail, and precede this reply.
+            // Send the reply through the shard's mailbox, so that it follows earlier published messages that are still there.
             let served = Mail::Served(session.id, reply, None);
             self.mail(Address::Shard(env.id()), served);
         } else {
@@ -239,7 +240,7 @@ impl Clients {
             .map(|(deadline, _)| *deadline)
     }
 
-    /// Unblocks sessions whose time is over.
+    /// Unblocks the sessions that have timed out.
     pub(crate) fn end_overdue_waits(&mut self, env: &mut Env, metrics: &mut Metrics) {
         while self
             .blocking_deadline()

@@ -17,7 +17,7 @@ use kevy_proto::resp::Args;
 const VICTIMS_PER_STEP: usize = 1000;
 
 impl Clients {
-    /// Puts the settings into force in a store that is latched.
+    /// Applies the current settings to a latched store.
     pub(crate) fn configure_store(&mut self, env: &Env, stores: &mut Stores, id: ShardId) {
         stores.get(id).configure(env.settings());
         self.shrink_tracking_table(env, stores, id, VICTIMS_PER_STEP);
@@ -40,7 +40,8 @@ impl Clients {
         self.clear_effects(env, stores, id);
     }
 
-    /// As [`Clients::announce_effects`], after a command for which `host` borrowed entries.
+    /// Like [`Clients::announce_effects`], for a multi-store command that ran on store `host`. Each effect is announced
+    /// in its key's store.
     pub(crate) fn announce_effects_by_key(
         &mut self,
         env: &Env,
@@ -156,7 +157,7 @@ impl Clients {
         self.invalidate_readers(stores, id, key, cause);
     }
 
-    /// All keys of some databases or scopes of a store are gone, or were replaced.
+    /// Updates watchers, tracked keys and blocked clients after whole databases or scopes of a store were flushed or replaced.
     pub(crate) fn note_replaced(
         &mut self,
         env: &Env,
@@ -205,13 +206,13 @@ impl Clients {
         }
     }
 
-    /// Takes a bounded step towards a small tracking table in this shard's latched store. Returns whether more steps are due.
+    /// Does a bounded amount of work to shrink the tracking table of this shard's latched store. Returns whether more work remains.
     pub(crate) fn tend_tracking_table(&mut self, env: &Env, stores: &mut Stores) -> bool {
         let has_victims = self.shrink_tracking_table(env, stores, env.id(), VICTIMS_PER_STEP);
         stores.own().tracking.shrink() || has_victims
     }
 
-    /// Invalidates up to `most` keys while a store has more than its share of `tracking-table-max-keys`. Returns whether it may still have.
+    /// Invalidates up to `most` keys while a store exceeds its share of `tracking-table-max-keys`. Returns whether it may still exceed it.
     fn shrink_tracking_table(
         &mut self,
         env: &Env,

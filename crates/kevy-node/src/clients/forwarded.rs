@@ -1,6 +1,6 @@
-//! What a session remembers of the commands that were forwarded for it to other members.
+//! A session's state for the commands that were forwarded to other members on its behalf.
 
-/// A connection to another member: its place in the table, and the number of the link.
+/// Identifies a forwarding connection by the target member's index and the link's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hop {
     pub(crate) member: usize,
@@ -17,27 +17,27 @@ pub(crate) enum WrittenAt {
     Several,
 }
 
-/// All requests of a session that await a reply are on one link, which keeps their order.
+/// A session's forwarding state. All of its requests that await a reply use one link, which keeps them in order.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Forwarded {
     /// The session has sent `SCOPE NOFORWARD`.
     pub(crate) is_off: bool,
-    /// The session is another member's link. Its requests are passed on only after a move from
-    /// here.
+    /// Whether this is another member's forwarding connection. Its requests are forwarded again only if their scope has
+    /// moved away from this member.
     pub(crate) is_link: bool,
     /// Some request of the session was forwarded.
     pub(crate) has_sent: bool,
     /// The link with requests under way, and how many.
     pub(crate) pending: Option<(Hop, usize)>,
-    /// The one request under way may wait for long.
+    /// Whether the single request in flight is a blocking command.
     pub(crate) is_blocking: bool,
     /// The link over which the session watches keys.
     pub(crate) watch: Option<Hop>,
     /// The first watched key. It shows whether the scope has moved to another member.
     pub(crate) watched_key: Vec<u8>,
     written: WrittenAt,
-    /// A `WAIT` has covered `written`.
+    /// Whether a `WAIT` has run since the last write, so that the next write resets `written`.
     is_awaited: bool,
 }
 
@@ -60,7 +60,7 @@ impl Forwarded {
         self.is_awaited = true;
     }
 
-    /// A request has its reply. Returns whether it was the last.
+    /// Records the reply to a forwarded request. Returns whether no more requests are in flight.
     pub(crate) fn note_reply(&mut self) -> bool {
         self.pending = self
             .pending

@@ -9,7 +9,7 @@ use kevy_proto::resp::Limits;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// An idle client's input of up to this length moves to a buffer of its size.
+/// An idle client's pending input of up to this length is copied to an exactly sized buffer.
 const COPIED_INPUT_BYTES: usize = 16 * 1024;
 
 impl Clients {
@@ -59,7 +59,7 @@ impl Clients {
             .collect()
     }
 
-    /// Frees what large requests have left behind, and the empty buffers of clients that have sent no request for `idle`.
+    /// Shrinks buffers that large requests have grown, and frees the empty buffers of clients that have sent no request for `idle`.
     pub(crate) fn release_idle_buffers(&mut self, env: &Env, idle: Duration) {
         let now = env.now().monotonic;
         self.release_mail_buffers(env);
@@ -107,7 +107,7 @@ fn limit_of(session: &Session, limits: &OutputLimits) -> OutputLimit {
 }
 
 impl Session {
-    /// The hard limit of its class, or `maxmemory-clients` if that is lower, in bytes; 0 if there is none.
+    /// The hard output limit of the session's client class, or `maxmemory-clients` if that is lower, in bytes; 0 if there is none.
     #[inline]
     pub(crate) fn hard_output_limit(&self, env: &Env) -> u64 {
         let bytes = limit_of(self, &env.settings().server.client_output_buffer_limit).hard_bytes;
@@ -123,7 +123,7 @@ impl Session {
         self.has_overflowed && self.hard_output_limit(env) != class.hard_bytes
     }
 
-    /// What the decoder of a session accepts.
+    /// The size limits for a session's request decoder.
     pub(crate) fn request_limits(env: &Env) -> Limits {
         Limits {
             bulk_bytes: env.settings().server.proto_max_bulk_len as usize,
@@ -131,7 +131,7 @@ impl Session {
         }
     }
 
-    /// Whether its output has been above the soft limit for as long as that allows.
+    /// Whether the session's output has exceeded the soft limit for `soft_seconds`.
     fn is_slow(&mut self, limits: &OutputLimits, now: Instant) -> bool {
         let limit = limit_of(self, limits);
         if limit.soft_bytes == 0 || self.replies.len_bytes() as u64 <= limit.soft_bytes {

@@ -1,9 +1,10 @@
-//! Output that a unit makes for other sessions: messages, invalidations, lines for monitors, replies of blocked clients.
+//! Mail: output that a command produces for other sessions, such as messages, invalidations, `MONITOR` lines and
+//! replies of blocked clients.
 //!
-//! A unit posts all of its mail at once, before it releases its latches. So every shard receives mail in the order in which
-//! the units took effect, which queues between pairs of shards cannot give.
+//! A unit (a command, transaction or script) posts all of its mail at once, before it releases its latches. So every shard receives mail
+//! in the order in which the units took effect. Queues between pairs of shards could not guarantee that.
 //!
-//! The parts of a batch run side by side, so their mail is put in order first ([`tickets`](super::tickets)).
+//! A batch runs on several stores in parallel, so its mail is sorted before it is posted ([`tickets`](super::tickets)).
 
 use super::Clients;
 use super::mailboxes::MAILBOX_BYTES;
@@ -21,7 +22,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Something for sessions of one shard.
+/// An item to deliver to the sessions of one shard.
 #[derive(Debug)]
 pub(crate) enum Mail {
     /// A message for the shard's subscribers, except for the given session.
@@ -37,12 +38,12 @@ pub(crate) enum Mail {
         to: ConnectionId,
         keys: Arc<Broadcast>,
     },
-    /// A session has got all mail that precedes the replies behind its fence of this number.
+    /// Releases the replies that a session holds at the fence with this number. All mail that must precede them has arrived.
     Fence(ConnectionId, u64),
     MonitorLine(Bytes),
     /// The reply of a blocked client, and how long its command took if that has run.
     Served(ConnectionId, BytesMut, Option<Duration>),
-    /// A session of another shard, which is the receiver's from now on.
+    /// A session that moves from another shard to the receiving one.
     Session(Box<Session>),
 }
 
@@ -82,7 +83,7 @@ pub(super) struct Letter {
     pub(super) position: Position,
     /// The number of session moves before this mail was made. If it has changed since, a receiver may be on another shard.
     pub(super) moves_seen: u64,
-    /// The writes that must be safe before receivers may see this mail. Set when the unit ends.
+    /// The writes that must be durable and replicated before receivers may see this mail. Set when the sending command ends.
     pub(super) dependencies: Dependencies,
 }
 
@@ -98,9 +99,9 @@ pub(super) struct Post {
     pub(super) outgoing: Vec<Letter>,
     /// The position of the running request within its batch.
     pub(super) position: Position,
-    /// The number of session moves when this shard last posted mail.
+    /// The process-wide count of session moves between shards, as of this shard's last posting.
     pub(super) moves_seen: u64,
-    /// What the mail that is being delivered has to wait for.
+    /// The commits that the mail being delivered must wait for before it is sent to clients.
     delivering: Dependencies,
     /// Sessions that mail has pushed over their output limit. One of them may be running a command, so they are closed later.
     overflowing: Vec<Slot>,
@@ -109,7 +110,7 @@ pub(super) struct Post {
 }
 
 impl Clients {
-    /// Frees the room that a unit with much mail has taken.
+    /// Shrinks the buffers that a burst of mail has grown.
     pub(super) fn release_mail_buffers(&mut self, env: &Env) {
         self.post.outgoing.shrink_to_fit();
         self.post.overflowing.shrink_to_fit();
@@ -118,7 +119,7 @@ impl Clients {
         }
     }
 
-    /// Adds to the outgoing mail of the running unit.
+    /// Queues mail, to be posted when the running command, transaction or script ends.
     pub(super) fn mail(&mut self, to: Address, mail: Mail) {
         self.post.outgoing.push(self.letter(to, mail));
     }
@@ -148,8 +149,7 @@ impl Clients {
         self.mail(Address::Shard(env.id()), Mail::Push(session.id, messages));
     }
 
-    /// Posts the unit's mail after that of all earlier batches. The receivers' output waits for the same writes as the
-    /// sender's reply.
+    /// Posts the outgoing mail after that of all earlier batches. The receivers' output waits for the same writes as the sender's reply.
     pub(crate) fn post_mail(
         &mut self,
         env: &mut Env,
@@ -171,19 +171,19 @@ impl Clients {
         !self.broadcasts.is_empty() || !self.post.outgoing.is_empty()
     }
 
-    /// The place that the next mail of the unit will have.
+    /// The index that the next outgoing mail will have, for [`Clients::insert_mail`].
     pub(crate) fn next_mail_place(&self) -> usize {
         self.post.outgoing.len()
     }
 
-    /// As [`Clients::mail`], ahead of what was added since `place`.
+    /// Like [`Clients::mail`], but inserts the mail at index `place` of the outgoing list.
     pub(crate) fn insert_mail(&mut self, place: usize, to: ShardId, mail: Mail) {
         self.post
             .outgoing
             .insert(place, self.letter(Address::Shard(to), mail));
     }
 
-    /// Drops the mail of an abandoned unit.
+    /// Drops the outgoing mail and the ready keys of an aborted command or script.
     pub(crate) fn discard_mail(&mut self) {
         self.post.outgoing.clear();
         self.blocking.forget_ready();
@@ -193,7 +193,8 @@ impl Clients {
         self.post.overflowing.pop()
     }
 
-    /// Takes the sessions out of this shard's mail and leaves the rest, which cannot be delivered in the middle of a script.
+    /// Adopts the moved sessions in this shard's mailbox. Other mail stays there, because it cannot be delivered in the
+    /// middle of a script.
     #[cold]
     pub(crate) fn adopt_mailed_sessions(&mut self, env: &mut Env) {
         let Some(mut mailbox) = self.shared.mailboxes.lock(env.id()) else {
@@ -255,7 +256,7 @@ impl Clients {
         self.post.delivered_bytes > 0 && stores.backpressure().is_on()
     }
 
-    /// Stops counting the last turn's mail for backpressure, since it was offered to the sockets.
+    /// Stops counting delivered mail for backpressure, now that the shard has tried to write it to the sockets.
     #[inline]
     pub(crate) fn make_room_for_mail(&mut self, env: &mut Env, stores: &Stores) {
         if self.post.delivered_bytes == 0 {

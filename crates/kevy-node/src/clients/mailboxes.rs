@@ -3,8 +3,8 @@
 //! A sender locks all mailboxes that it posts to before it fills any. So any two shards receive their common mail in one order, and
 //! senders with different receivers share no lock.
 //!
-//! A session that moves to another shard is mail too. A move excludes all senders, so each piece of mail finds its session exactly
-//! once: on the old shard before the move, or on the new one behind the session.
+//! A session that moves to another shard travels through the mailbox too. A move locks out all senders, so each item reaches its session
+//! exactly once: on the old shard before the move, or on the new shard after the session has arrived.
 
 use super::Clients;
 use super::mail::{Address, Letter, Mail};
@@ -21,8 +21,8 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use smallvec::SmallVec;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The backpressure limit of a mailbox: above it no shard reads from clients. A turn sends a
-/// subscriber no more than its socket takes.
+/// While a mailbox exceeds this size, no shard reads from clients. One event-loop iteration can send a subscriber only
+/// as much as its socket accepts.
 pub(super) const MAILBOX_BYTES: usize = 1024 * 1024;
 
 /// The mail of all shards. Backpressure bounds it.
@@ -37,11 +37,11 @@ type Flagged = (Mutex<Mailbox>, AtomicBool);
 
 #[derive(Debug, Default)]
 struct Routes {
-    /// The shards of the sessions that are not on the shard that their ids name.
+    /// The current shard of each session that has left the shard encoded in its connection id.
     homes: HashMap<ConnectionId, ShardId, FixedState>,
-    /// How often a session has moved.
+    /// The total number of session moves between shards.
     moves: u64,
-    /// Messages between shards that concern all sessions, and are not handled yet.
+    /// The number of unfinished operations that must visit every session, such as `CLIENT LIST`. No session moves while it is nonzero.
     sweeps: usize,
 }
 
@@ -63,7 +63,7 @@ impl Mailboxes {
         }
     }
 
-    /// `None` before the shard has joined the process.
+    /// Locks a shard's mailbox. Returns `None` before the shard has received the shared state.
     pub(super) fn lock(&self, shard: ShardId) -> Option<MutexGuard<'_, Mailbox>> {
         Some(self.boxes.get(shard.index())?.0.lock())
     }
@@ -73,7 +73,7 @@ impl Mailboxes {
         self.boxes[shard.index()].1.load(Ordering::SeqCst)
     }
 
-    /// Takes a shard's mail. Its bytes count until the shard makes room.
+    /// Drains a shard's mailbox. The bytes count for backpressure until [`Clients::make_room_for_mail`].
     pub(super) fn take(&self, shard: ShardId) -> Mailbox {
         let (mailbox, has_mail) = &*self.boxes[shard.index()];
         let mut mailbox = mailbox.lock();
@@ -84,7 +84,7 @@ impl Mailboxes {
         }
     }
 
-    /// Posts letters in one step. Returns how often a session has moved so far.
+    /// Posts letters atomically. Returns the total number of session moves so far.
     pub(super) fn post(
         &self,
         env: &mut Env,
@@ -99,6 +99,7 @@ impl Mailboxes {
 
     fn put(&self, env: &mut Env, stores: &Stores, addressed: &mut Addressed) {
         let mut receivers: SmallVec<[ShardId; 8]> = addressed.iter().map(|(to, ..)| *to).collect();
+        // Locking the mailboxes in shard order prevents deadlock between senders.
         receivers.sort_unstable();
         receivers.dedup();
         let mut locked = SmallVec::<[_; 8]>::new();
@@ -137,14 +138,14 @@ impl Mailboxes {
     }
 }
 
-/// The right to move a session.
+/// A guard that locks out all senders while a session moves to another shard.
 pub(super) struct Move<'a> {
     mailboxes: &'a Mailboxes,
     routes: MappedMutexGuard<'a, Routes>,
 }
 
 impl Move<'_> {
-    /// Mails a session to the shard that has it from now on.
+    /// Sends a session to shard `to`, and routes its future mail there.
     pub(super) fn put_session(
         mut self,
         env: &mut Env,
@@ -182,8 +183,8 @@ impl Routes {
                 if letter.moves_seen != self.moves {
                     shards = env.all_shards().collect();
                 }
-                // Only an exclusive unit excludes a session from a publication. No batch is in flight then, so the
-                // session's own shard posts this mail.
+                // `except` is a slot of this shard. Only a transaction that holds all stores sets it. No batch is in
+                // flight then, so the session's own shard posts this mail.
                 for shard in shards {
                     let except = except.filter(|_| shard == env.id());
                     put(shard, Mail::Publication(publication.clone(), except));
@@ -214,13 +215,13 @@ impl Routes {
 }
 
 impl Clients {
-    /// How often a session of any shard has moved.
+    /// The total number of session moves between shards.
     pub(crate) fn moves(&self) -> u64 {
         self.shared.mailboxes.routes.read(self.shard).moves
     }
 
-    /// A message that concerns all sessions of its receiver is sent. No session moves until [`Clients::end_sweep`], so that the
-    /// shards together see each session exactly once.
+    /// Stops sessions from moving between shards until [`Clients::end_sweep`]. An operation that visits the sessions of
+    /// every shard then sees each session exactly once.
     pub(crate) fn begin_sweep(&self) {
         self.shared.mailboxes.routes.write().sweeps += 1;
     }
@@ -231,7 +232,7 @@ impl Clients {
         *sweeps = sweeps.saturating_sub(1);
     }
 
-    /// Forgets where a session was that has ended.
+    /// Removes the routing entry of a closed session.
     pub(super) fn forget_home(&self, env: &Env, connection: ConnectionId) {
         if connection.shard(env.shards()) != env.id() {
             self.shared

@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// Sessions are counted in steps of this size, so that most requests change nothing.
 const STEP_BYTES: usize = 1024;
-/// A shard evicts its own client unless another's is larger by this part, since the other shard has to be woken.
+/// A shard evicts its own largest client unless another shard's is larger by over 1/8, since the other shard would have to be woken.
 const TOLERANCE_PART: usize = 8;
-/// With more clients, `INFO` reports their buffers as of the last cron.
+/// If a shard has more clients than this, `INFO` reports their buffers as of the last cron.
 const CLIENTS_READ_AT_ONCE: usize = 64;
 
 /// The client memory of each shard, readable by all shards.
@@ -25,7 +25,7 @@ struct Published {
     largest_bytes: AtomicUsize,
 }
 
-/// The sessions of one shard. They are counted only under `maxmemory-clients`.
+/// The memory of one shard's sessions. It is counted only under `maxmemory-clients`.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     bytes: usize,
@@ -34,7 +34,7 @@ pub(super) struct Memory {
     sampled: Buffers,
 }
 
-/// What the sessions of a shard hold, for `INFO`.
+/// Buffer sizes and counts of a shard's sessions, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Buffers {
     pub(crate) largest_input: usize,
@@ -81,7 +81,7 @@ impl Session {
 }
 
 impl Clients {
-    /// Counts a session anew. Returns whether it has grown.
+    /// Recomputes a session's memory for `maxmemory-clients`. Returns whether it has grown.
     #[inline]
     pub(crate) fn count_memory(&mut self, env: &Env, slot: Slot) -> bool {
         env.client_memory_bytes() > 0 && self.recount(env, slot)
@@ -132,7 +132,8 @@ impl Clients {
         }
     }
 
-    /// The session to be closed next, if clients hold too much. If it is another shard's, that shard is woken.
+    /// Returns the next session to close while `maxmemory-clients` is exceeded. If that session is on another shard,
+    /// wakes the shard instead.
     pub(crate) fn poll_evicted(&self, env: &mut Env) -> Option<Slot> {
         let all = || self.shared.memory.0.iter();
         let bytes: usize = all().map(|shard| shard.bytes.load(SeqCst)).sum();

@@ -65,10 +65,10 @@ pub(crate) use tracking::{Asker, Invalidation};
 /// A slot that no session has.
 pub(crate) const NO_SLOT: Slot = Slot(u32::MAX);
 
-/// What other shards have to be told.
+/// An event that other shards must be notified of.
 #[derive(Debug)]
 pub(crate) enum ClientEvent {
-    /// This shard has one monitor less.
+    /// A `MONITOR` session of this shard has ended.
     MonitorLeft,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct SharedClients {
     redirects: CachePadded<Redirects>,
     /// How many sessions track keys.
     tracking: AtomicUsize,
-    /// Whether replicas want what is published.
+    /// Whether published messages must be relayed to replicas.
     is_relaying: CachePadded<AtomicBool>,
 }
 
@@ -130,7 +130,7 @@ pub(crate) struct Clients {
     relay: Relay,
     /// Sessions that waited and may have more requests.
     resumed: VecDeque<Slot>,
-    /// A session may end where no latch can be taken, so these are removed before the next unit.
+    /// Store entries of closed sessions. A session may end where no latch can be taken, so they are removed before the next command.
     leftovers: Vec<(ShardId, Leftover)>,
     events: Vec<ClientEvent>,
 }
@@ -147,7 +147,7 @@ impl Session {
             .collect()
     }
 
-    /// A session of no connection, which cannot wait.
+    /// Creates a session without a connection. Its commands cannot block.
     pub(crate) fn anonymous(env: &Env, version: RespVersion) -> Self {
         let peer = Peer {
             door: ConnectionKind::Main,
@@ -213,7 +213,7 @@ impl Clients {
         &self.subscriptions
     }
 
-    /// A client has connected.
+    /// Creates the session of a new connection, and rejects it if `maxclients` is exceeded.
     pub(crate) fn add_session(
         &mut self,
         env: &mut Env,
@@ -337,7 +337,7 @@ impl Clients {
         self.shared.tracking.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Whether some client is told of changes in the order of their commands, so that batches need tickets.
+    /// Whether some client receives invalidations or keyspace events. Batches must then deliver those in command order.
     #[inline]
     pub(crate) fn observes_order(&self, env: &Env) -> bool {
         self.shared.tracking.load(Ordering::SeqCst) > 0

@@ -16,7 +16,7 @@ use kevy_proto::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-/// The most bytes that may wait for a monitor, unless `client-output-buffer-limit` says less of normal clients.
+/// The output limit of a monitor. A lower `client-output-buffer-limit` for normal clients takes precedence.
 pub(crate) const MONITOR_OUTPUT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The `MONITOR` sessions of all shards.
@@ -29,13 +29,13 @@ pub(crate) struct Monitors {
 }
 
 impl Clients {
-    /// The session becomes a monitor; the other shards are still to be told.
+    /// Makes the session a monitor. The caller must notify the other shards.
     pub(crate) fn add_monitor(&mut self, session: &mut Session) {
         session.is_monitor = true;
         self.monitors.own.insert(session.slot);
     }
 
-    /// The session is a monitor no more.
+    /// Ends the session's `MONITOR` mode, if it is on.
     pub(crate) fn remove_monitor(&mut self, session: &mut Session) {
         if std::mem::take(&mut session.is_monitor) {
             self.monitors.own.remove(&session.slot);
@@ -43,12 +43,12 @@ impl Clients {
         }
     }
 
-    /// `shard` has one more monitor.
+    /// Records that `shard` has gained a monitor.
     pub(crate) fn count_monitor(&mut self, shard: ShardId) {
         *self.monitors.by_shard.entry(shard).or_default() += 1;
     }
 
-    /// `shard` has one monitor less.
+    /// Records that `shard` has lost a monitor.
     pub(crate) fn discount_monitor(&mut self, shard: ShardId) {
         if let Some(count) = self.monitors.by_shard.get_mut(&shard) {
             *count = count.saturating_sub(1);
@@ -64,7 +64,7 @@ impl Clients {
         !self.monitors.by_shard.is_empty()
     }
 
-    /// Shows monitors a command with its database and the address of its client.
+    /// Sends all monitors the line for a command. `sender` is its database and its client's address.
     pub(crate) fn show_line(&mut self, env: &Env, sender: (u32, &str), args: Args<'_>) {
         let mut line = BytesMut::new();
         write_line(&mut line, env.now(), sender, args);
@@ -112,7 +112,7 @@ fn unix_micros(now: Now) -> (i64, i64) {
     )
 }
 
-/// Writes an argument as Redis shows it: quoted, and what cannot be printed escaped.
+/// Writes an argument as Redis's `MONITOR` does: quoted, with unprintable bytes escaped.
 fn write_quoted(out: &mut BytesMut, arg: &[u8]) {
     out.put_u8(b'"');
     for &byte in arg {
@@ -139,7 +139,7 @@ mod tests {
     use kevy_proto::time::{Instant, UnixMillis};
 
     #[test]
-    fn a_line_looks_as_in_redis() {
+    fn a_monitor_line_has_the_redis_format() {
         let now = Now {
             monotonic: Instant::from_nanos(5_412_999),
             unix: UnixMillis(1_339_518_083_107),

@@ -1,7 +1,7 @@
 //! Sessions that move to another shard between two requests (decision 0028).
 //!
-//! A session takes its state along: unread input, unsent output, `MULTI` queue, watches, subscriptions and tracking. The stores
-//! know it by its id, which stays. Only what the shard keeps by slot is removed here and added there.
+//! A session takes its state along: unread input, unsent output, `MULTI` queue, watches, subscriptions and tracking. The stores refer to
+//! it by connection id, which does not change. Only the shards' slot-indexed tables have to be updated.
 
 use super::Clients;
 use super::session::{Session, State};
@@ -11,7 +11,7 @@ use kevy_proto::ids::ShardId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The moves of one shard. A slot is in each collection at most once.
+/// The sessions that are leaving or joining one shard. A slot is in each collection at most once.
 #[derive(Debug, Default)]
 pub(super) struct Moving {
     /// Sessions that should move to another shard, and may be between two requests now.
@@ -31,8 +31,7 @@ pub(crate) enum Attempt {
 }
 
 impl Session {
-    /// Whether nothing ties the session to its shard for good, as a shard port, a stream or a link
-    /// to another member does.
+    /// Whether the session can move to another shard. A per-shard port, a stream or a forwarding link ties it to its shard permanently.
     fn is_movable(&self) -> bool {
         matches!(self.peer.door, ConnectionKind::Main | ConnectionKind::Unix)
             && !(self.is_monitor || self.sync.is_sending || self.sync.is_replica)
@@ -41,7 +40,7 @@ impl Session {
 }
 
 impl Clients {
-    /// The session is to move as soon as it is between two requests.
+    /// Marks the session to move to another shard as soon as it is between two requests.
     pub(crate) fn ask_to_leave(&mut self, slot: Slot) {
         if let Some(session) = self.session_mut(slot) {
             session.is_leaving = true;
@@ -54,8 +53,8 @@ impl Clients {
         !self.moving.leaving.is_empty()
     }
 
-    /// The next session that can move now. One that waits for something comes up again when it has gone on. `has_yielded` says
-    /// whether a parked session only waits for its next time slice.
+    /// Returns the next session that can move now. A waiting session is skipped, and queued again when it resumes.
+    /// `has_yielded` returns whether a parked session only waits for its next time slice.
     pub(crate) fn poll_leaving(&mut self, has_yielded: impl Fn(Slot) -> bool) -> Option<Slot> {
         while let Some(slot) = self.moving.leaving.pop_first() {
             let Some(session) = self.session_mut(slot) else {
@@ -72,8 +71,8 @@ impl Clients {
         None
     }
 
-    /// Moves a session that [`Clients::poll_leaving`] has named. `hand_over` gives its connection to another shard, and returns that
-    /// shard with the new slot. `gated` is what the session's output waits for at this shard's gate.
+    /// Moves a session returned by [`Clients::poll_leaving`]. `hand_over` transfers its connection to another shard,
+    /// and returns that shard with the new slot. `gated` holds the commits that the session's unsent output waits for.
     pub(crate) fn move_session(
         &mut self,
         (env, stores): (&mut Env, &Stores),
@@ -101,7 +100,7 @@ impl Clients {
         self.tracking -= usize::from(session.tracking.is_some());
         self.replace_count(env, slot, std::mem::take(&mut session.counted), (0, false));
 
-        // The new shard's reply gate holds this output again, with all of its dependencies.
+        // The new shard decides again how long to hold this output, from all the commits that it depends on.
         session.replies.forget_holds();
         session.dependencies.merge(gated);
         (session.in_output_list, session.awaits_writable) = (false, false);
@@ -111,7 +110,8 @@ impl Clients {
         Attempt::Moved
     }
 
-    /// Takes a session that another shard has mailed. It gets mail at once, and runs requests from the next turn on.
+    /// Adopts a session that has moved here from another shard. It receives messages at once, and runs requests from
+    /// the next event-loop iteration on.
     pub(super) fn adopt(&mut self, env: &mut Env, session: Box<Session>) {
         let slot = session.slot;
         assert!(

@@ -1,5 +1,4 @@
-//! Keyspace notifications: events of keys as messages of publish and subscribe
-//! (<https://redis.io/docs/latest/develop/use/keyspace-notifications/>).
+//! Keyspace notifications: publishes key events as pub/sub messages (<https://redis.io/docs/latest/develop/use/keyspace-notifications/>).
 
 use super::Clients;
 use crate::base::Env;
@@ -7,18 +6,19 @@ use kevy_config::internal::Settings;
 use kevy_engine::{Event, EventClasses};
 use kevy_proto::ids::ShardId;
 
-/// The classes that the settings want.
+/// The event classes that `notify-keyspace-events` enables.
 fn wanted(settings: &Settings) -> EventClasses {
     settings.monitoring.notify_keyspace_events
 }
 
-/// Whether events of keys are published.
+/// Whether keyspace notifications are enabled.
 pub(crate) fn notifies(env: &Env) -> bool {
     let classes = wanted(env.settings());
     classes.any(EventClasses::KEYSPACE) || classes.any(EventClasses::KEYEVENT)
 }
 
-/// Whether events of commands are published. Keys may expire or be evicted at any moment, so those events have no order across keys.
+/// Whether notifications caused by commands are enabled. Expiry and eviction do not count: they can happen at any time,
+/// so they need no order across keys.
 pub(super) fn notifies_of_commands(env: &Env) -> bool {
     const OF_COMMANDS: EventClasses = EventClasses::GENERIC
         .with(EventClasses::STRING)
@@ -33,7 +33,7 @@ pub(super) fn notifies_of_commands(env: &Env) -> bool {
 }
 
 impl Clients {
-    /// Publishes events of keys.
+    /// Publishes keyspace notifications for `events`, each paired with its database.
     #[cold]
     pub(super) fn notify(&mut self, env: &Env, events: Vec<(u32, Event)>) {
         if self.directory().is_empty() {

@@ -10,7 +10,7 @@ const KEPT_BYTES: usize = 16 * 1024;
 /// A queue of bytes.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    /// What precedes `tail`. Invariant: none is empty.
+    /// The bytes before `tail`. Invariant: no chunk is empty.
     chunks: VecDeque<Bytes>,
     chunk_bytes: usize,
     tail: BytesMut,
@@ -77,7 +77,7 @@ impl Output {
         }
     }
 
-    /// Forgets the first `count` bytes, which must be there.
+    /// Drops the first `count` bytes. `count` must not exceed the length.
     pub(super) fn consume(&mut self, mut count: usize) {
         while let Some(chunk) = self.chunks.front_mut() {
             let sent = count.min(chunk.len());

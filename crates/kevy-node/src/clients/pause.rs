@@ -1,8 +1,8 @@
-//! `CLIENT PAUSE`: requests wait, all of them or those that write, until a moment that all shards know
+//! `CLIENT PAUSE`: holds all requests, or only writes, until a deadline common to all shards
 //! (<https://redis.io/docs/latest/commands/client-pause/>).
 //!
-//! A request that must wait stays in its session's input, which is not executed further. Meanwhile no key expires and none
-//! is evicted: readers do not see what is due, and nothing is removed.
+//! A paused request stays in its session's input, and holds up the later ones. During a pause no key is evicted, and
+//! expired keys are hidden from readers but not removed.
 
 use super::Clients;
 use super::session::{Session, State};
@@ -12,26 +12,26 @@ use kevy_proto::time::Instant;
 /// Which requests a pause holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PauseMode {
-    /// Requests that write, and those that others hear of (`PUBLISH`).
+    /// Requests that write or publish.
     Write,
     /// All requests.
     All,
 }
 
-/// A pause that is on.
+/// An active pause.
 #[derive(Clone, Copy, Debug)]
 struct Pause {
     mode: PauseMode,
     until: Instant,
 }
 
-/// The pause, and the sessions that wait for its end: no more than there are sessions.
+/// The active pauses and the sessions that wait for them to end. The number of sessions bounds the list.
 #[derive(Debug, Default)]
 pub(crate) struct Pausing {
     pause: Option<Pause>,
-    /// Writes wait for a shutdown, whatever `CLIENT UNPAUSE` says.
+    /// Whether writes are paused for a shutdown. `CLIENT UNPAUSE` does not end this pause.
     is_for_shutdown: bool,
-    /// Writes wait for a change of primary, whatever `CLIENT UNPAUSE` says.
+    /// Whether writes are paused for a failover. `CLIENT UNPAUSE` does not end this pause.
     is_for_failover: bool,
     waiting: Vec<Slot>,
 }
@@ -54,7 +54,7 @@ impl Clients {
         self.pausing.pause.map(|pause| pause.until)
     }
 
-    /// Begins a pause, or makes one that is on longer and stricter; never shorter or milder.
+    /// Begins a pause. If one is active already, the later deadline and the stricter mode apply.
     pub(crate) fn begin_pause(&mut self, mode: PauseMode, until: Instant) {
         let before = self.pausing.pause.unwrap_or(Pause { mode, until });
         self.pausing.pause = Some(Pause {

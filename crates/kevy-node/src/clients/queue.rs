@@ -1,4 +1,4 @@
-//! What a session queues between `MULTI` and `EXEC`.
+//! The commands that a session queues between `MULTI` and `EXEC`.
 
 use kevy_proto::resp::{Args, RequestBuffer};
 
@@ -16,19 +16,19 @@ pub(crate) struct Queue {
 /// A command that waits for `EXEC`.
 #[derive(Debug)]
 pub(crate) struct Queued {
-    /// What to run, by its number in the command table.
+    /// The command's index in the command table.
     pub index: usize,
     /// Its arguments.
     pub request: RequestBuffer,
 }
 
 impl Queue {
-    /// Whether a command was refused: `EXEC` will be, too.
+    /// Whether a command was refused while queueing, so that `EXEC` will abort.
     pub(crate) fn is_tainted(&self) -> bool {
         self.tainted
     }
 
-    /// What the queue holds, in bytes, by estimate.
+    /// The estimated size of the queue in bytes.
     pub(crate) fn len_bytes(&self) -> usize {
         self.bytes
     }

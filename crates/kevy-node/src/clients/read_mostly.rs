@@ -5,7 +5,7 @@ use kevy_proto::ids::ShardId;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::Arc;
 
-/// Each shard reads through a reference of its own, which a writer takes back first. A shard holds one guard at a time.
+/// Each shard reads through its own `Arc`, and a writer drops all of those first. A shard may hold only one guard at a time.
 #[derive(Debug)]
 pub(super) struct ReadMostly<T> {
     original: CachePadded<Mutex<Original<T>>>,

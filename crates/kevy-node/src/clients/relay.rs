@@ -1,5 +1,5 @@
-//! Publications on their way to replicas and other members. They go to shard 0 as mail, and so reach it in the order of their units, after these
-//! have committed their writes.
+//! Relays published messages to replicas and other members. The messages go through shard 0's mailbox, so they arrive
+//! in execution order, after the publishing transaction or script has committed its writes.
 
 use super::Clients;
 use super::mail::{Address, Mail};
@@ -29,7 +29,8 @@ impl Relay {
 }
 
 impl Clients {
-    /// Mails a message for the replicas, if there are any that want it, and for the other members unless it is from one.
+    /// Queues a published message for relaying, if that is on. It goes to the replicas, and to the other members unless
+    /// it came from a member.
     #[inline]
     pub(crate) fn relay(
         &mut self,
@@ -50,7 +51,7 @@ impl Clients {
         }
     }
 
-    /// On shard 0: says whether replicas want what is published.
+    /// On shard 0: sets whether published messages are relayed to replicas.
     pub(crate) fn set_relaying(&self, is_relaying: bool) {
         // Written only when it changes: every publisher reads this cache line.
         if self.shared.is_relaying.load(Ordering::Relaxed) != is_relaying {

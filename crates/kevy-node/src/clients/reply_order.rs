@@ -3,20 +3,20 @@
 //! While nothing is outstanding a reply is written straight into the output. A request that runs elsewhere takes a
 //! number; replies that come after it wait behind it until it is completed.
 //!
-//! Output may be *held* until the log is durable up to a position; only what is free is sent.
+//! Output may be *held* until the log is durable up to a position. Only released output is sent.
 
 use super::output::Output;
 use bytes::BytesMut;
 use kevy_proto::resp::Attachment;
 use std::collections::VecDeque;
 
-/// Output of one connection, and what it waits for.
+/// The output of one connection, with its outstanding and held replies.
 #[derive(Debug, Default)]
 pub struct ReplyOrder {
     output: Output,
     /// Replies from the oldest outstanding one on. Invariant: the front is not ready.
     waiting: VecDeque<Place>,
-    /// The number of the request that the front of `waiting` belongs to; without waiting ones, the next request's.
+    /// The request number of the front of `waiting`, or of the next request if `waiting` is empty.
     first: u64,
     /// Bytes in `waiting`.
     waiting_bytes: usize,
@@ -28,7 +28,7 @@ pub struct ReplyOrder {
     free_end: u64,
     /// Pairs of an output offset and the log position that the output up to there waits for. Both ascend.
     held: VecDeque<(u64, u64)>,
-    /// Replies that are known but not in order yet wait for this position of the log, too.
+    /// The log position that the completed replies in `waiting` must also wait for.
     waiting_for: u64,
     /// How many of `waiting` are fences.
     fences: usize,
@@ -71,7 +71,7 @@ impl ReplyOrder {
         self.fences > 0
     }
 
-    /// Ignores a number that is no fence's, since the output may have been discarded.
+    /// Releases the replies held by fence `number`. An unknown number is ignored, since the output may have been discarded.
     pub(crate) fn lift_fence(&mut self, number: u64) {
         let index = number.checked_sub(self.first);
         if let Some(place) = index.and_then(|index| self.waiting.get_mut(index as usize))
@@ -99,7 +99,7 @@ impl ReplyOrder {
         self.output.tail_mut()
     }
 
-    /// Takes the attachments of the reply that was just written to [`ReplyOrder::output_mut`].
+    /// Splices shared large values into the reply that was just written to [`ReplyOrder::output_mut`].
     #[inline]
     pub(crate) fn attach(&mut self, attachments: &mut Vec<Attachment>) {
         if !attachments.is_empty() {
@@ -146,7 +146,7 @@ impl ReplyOrder {
         self.first += 1;
     }
 
-    /// Adds the reply of the next request behind those that are outstanding.
+    /// Adds the reply of the next request, after all outstanding replies.
     pub fn push(&mut self, reply: BytesMut) {
         if self.is_direct() {
             self.output.append(reply);
@@ -206,8 +206,8 @@ impl ReplyOrder {
         Some((self.begin(), reply))
     }
 
-    /// Adds an out-of-band message. It comes after all replies that are known, such as the confirmation of the
-    /// subscription that brings it, and before those that are outstanding behind them.
+    /// Adds an out-of-band message. It follows all completed replies, such as the confirmation of its subscription, and
+    /// precedes any later outstanding replies.
     pub fn push_out_of_band(&mut self, message: &[u8]) {
         let is_fence = |place: &&mut Place| matches!(place, Place::Fence(_));
         if self.has_fences()
@@ -240,12 +240,13 @@ impl ReplyOrder {
             .attach(std::iter::once(Attachment { offset, bytes }));
     }
 
-    /// Number of requests whose reply is outstanding, or waits behind such.
+    /// The number of replies that are outstanding or queued after an outstanding one.
     pub fn outstanding(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Bytes of replies that are known and in order. Under [`drive`](crate::drive::drive) a long value may end them early.
+    /// The replies that are complete and in order. Under [`drive`](crate::drive::drive) this may be only a prefix,
+    /// since large values are separate chunks.
     pub fn output(&self) -> &[u8] {
         self.output.front()
     }
@@ -256,7 +257,7 @@ impl ReplyOrder {
         self.output.len()
     }
 
-    /// Of the output, the bytes that can be sent now.
+    /// The leading bytes of the output that can be sent now.
     pub fn sendable(&self) -> &[u8] {
         let front = self.output.front();
         &front[..self.sendable_bytes().min(front.len())]
@@ -267,7 +268,7 @@ impl ReplyOrder {
         (self.free_end - self.sent) as usize
     }
 
-    /// [`ReplyOrder::sendable`], and what can be sent behind it.
+    /// All chunks that can be sent now, starting with [`ReplyOrder::sendable`].
     pub(crate) fn sendable_slices(&self) -> impl Iterator<Item = &[u8]> {
         let mut left = self.sendable_bytes();
         self.output.slices().map_while(move |slice| {
@@ -297,7 +298,7 @@ impl ReplyOrder {
         self.held.len() == 1
     }
 
-    /// Drops all holds, so that the reply gate judges the held output again.
+    /// Drops all holds without releasing the output, so that its holds can be computed again.
     pub(crate) fn forget_holds(&mut self) {
         self.held.clear();
     }
@@ -309,7 +310,7 @@ impl ReplyOrder {
         }
     }
 
-    /// The position that whatever is output now has to wait for.
+    /// The log position that new output has to wait for.
     pub fn waits_for(&self) -> u64 {
         self.waiting_for
     }
@@ -335,7 +336,7 @@ impl ReplyOrder {
         self.output.len() + self.waiting_bytes
     }
 
-    /// Frees the buffer if it is empty. It may be much larger than its capacity says, which leaves out what was sent.
+    /// Frees the buffer if it is empty. Its allocation may far exceed its capacity, which excludes the bytes already sent.
     pub(crate) fn release_buffer(&mut self) {
         self.waiting.shrink_to_fit();
         self.held.shrink_to_fit();
@@ -344,7 +345,7 @@ impl ReplyOrder {
         }
     }
 
-    /// Forgets `count` bytes of the output: they were sent.
+    /// Drops the first `count` bytes of the output, after they were sent.
     pub fn consume(&mut self, count: usize) {
         let count = count.min(self.output.len());
         self.output.consume(count);
@@ -422,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn any_order_of_completion_gives_the_order_of_requests() {
+    fn replies_are_sent_in_request_order_whatever_the_completion_order() {
         for seed in 0..100 {
             let mut rng = Rng::from_seed(seed);
             let mut order = ReplyOrder::default();

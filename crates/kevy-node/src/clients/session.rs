@@ -1,5 +1,4 @@
-//! One client connection: the bytes it sent that are no whole request yet, its replies in order, and what it said about
-//! itself.
+//! The state of one client connection: unprocessed input, ordered replies and client attributes.
 
 use super::blocking::Blocked;
 use super::forwarded::Forwarded;
@@ -26,11 +25,11 @@ pub struct Session {
     pub slot: Slot,
     /// Where the connection came from.
     pub peer: Peer,
-    /// What the client said about itself.
+    /// The client's name, protocol version and options.
     pub client: Client,
     /// Its replies.
     pub replies: ReplyOrder,
-    /// The database of its commands.
+    /// The selected database.
     pub(crate) selection: Selection,
     /// The request that awaits other shards, kept to measure its duration.
     pub(crate) waits: Option<Box<WaitingRequest>>,
@@ -38,10 +37,10 @@ pub struct Session {
     pub(crate) subscribed: Subscribed,
     /// The writes that the session's newest output has to wait for.
     pub(crate) dependencies: Dependencies,
-    /// The scopes that the session wrote before its newest output. `WAIT` counts their followers.
+    /// The scopes written by earlier requests; the newest are in `dependencies`. `WAIT` counts their followers.
     pub(crate) written_scopes: ScopeSet,
     pub(crate) forwarded: Forwarded,
-    /// Every shard has read its connections since this session's input came.
+    /// Whether every shard has read its connections since this session's input arrived, so that a `PUBLISH` overtakes no `SUBSCRIBE`.
     pub(crate) has_passed_barrier: bool,
     /// The session came through `[cluster] sentinel_port`.
     pub(crate) is_sentinel: bool,
@@ -53,11 +52,11 @@ pub struct Session {
     pub(crate) handed_back: Option<crate::metrics::Route>,
     /// The host has asked to move the session to another shard.
     pub(crate) is_leaving: bool,
-    /// Its next `EXEC` fails as if a watched key had changed.
+    /// Whether the next `EXEC` must fail as if a watched key had changed.
     pub(crate) has_failed_watch: bool,
-    /// Its connection was not read because too much input waits.
+    /// Whether reading is suspended because too much input is pending.
     pub(crate) is_throttled: bool,
-    /// The client has closed its side. What it sent before still runs.
+    /// Whether the client has closed its side. Requests that it sent earlier still run.
     pub(crate) is_input_closed: bool,
     /// Nothing can be sent to the client any more.
     pub(crate) is_output_closed: bool,
@@ -76,7 +75,7 @@ pub struct Session {
     /// Whether the session sees every command (`MONITOR`).
     pub(crate) is_monitor: bool,
     pub(crate) sync: SyncRequest,
-    /// The keys it watches, whoever owns them.
+    /// The watched keys, across all stores.
     pub(crate) watched: BTreeSet<DatabaseKey>,
     pub(crate) watched_bytes: usize,
     /// The bytes counted towards `maxmemory-clients`, and whether the session was counted as evictable.
@@ -87,7 +86,7 @@ pub struct Session {
     pub(crate) awaits_replicas: Option<Arc<()>>,
     /// Whether the next request may be executed.
     pub(crate) state: State,
-    /// Whether the session stands in the shard's list of sessions with output.
+    /// Whether the session is in the shard's list of sessions with output.
     pub(crate) in_output_list: bool,
     /// Since when its replies are above the soft limit of `client_output_buffer_limit`.
     pub(crate) above_soft_limit_since: Option<Instant>,
@@ -95,10 +94,10 @@ pub struct Session {
     pub(crate) awaits_writable: bool,
 }
 
-/// What the client said about itself, and what is counted about it.
+/// The attributes that a client has set, and its statistics.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// `CLIENT SETNAME` or `HELLO .. SETNAME`; empty if it did not.
+    /// The name from `CLIENT SETNAME` or `HELLO .. SETNAME`; empty if none was set.
     pub name: Vec<u8>,
     /// `CLIENT SETINFO LIB-NAME`.
     pub library_name: Vec<u8>,
@@ -134,32 +133,31 @@ pub(crate) struct Selection {
     pub(crate) is_refused: bool,
 }
 
-/// What a client has said with `REPLCONF`, and whether its `SYNC` runs.
+/// The options that a client has set with `REPLCONF`, and the state of its `SYNC`.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct SyncRequest {
     /// The client accepts a file that ends with an EOF mark.
     pub(crate) knows_mark: bool,
-    /// The client wants no stream of changes behind the file.
+    /// The client wants only the RDB file, without the replication stream after it.
     pub(crate) is_for_backup: bool,
     pub(crate) omits_keys: bool,
     pub(crate) is_for_valkey: bool,
-    /// The client accepts the file of a member that lacks scopes, if the file says which.
+    /// The client accepts an RDB file that lacks some scopes, provided that the file names them.
     pub(crate) selects_scopes: bool,
     /// The client accepts the file of a server that may lack its primary's latest writes.
     pub(crate) allows_stale: bool,
     pub(crate) is_sending: bool,
     /// The session has sent `PSYNC`, and gets the stream of changes.
     pub(crate) is_replica: bool,
-    /// The session is a replica of kevy, and its connection goes to this shard when the session
-    /// ends.
+    /// Set for a kevy replica: the shard that takes over the connection for streaming when the session ends.
     pub(crate) stream: Option<ShardId>,
     /// The client port that the replica has announced. Its host defaults to the address of this connection.
     pub(crate) port: u16,
     pub(crate) host: Option<Box<str>>,
     /// Whether the replica supports deadlines of hash fields, if it has said so.
     pub(crate) knows_field_deadlines: Option<bool>,
-    /// The replica's probed version, if its handshake did not tell.
+    /// The replica's version, found by probing it if the handshake did not reveal it.
     pub(crate) version: Option<RedisVersion>,
 }
 
@@ -180,7 +178,7 @@ pub(crate) struct WaitingRequest {
     pub index: usize,
     /// When it began.
     pub began: Instant,
-    /// Its arguments, if it may come into the slow log.
+    /// The arguments, kept if the request may enter the slow log.
     pub request: Option<RequestBuffer>,
 }
 
@@ -201,11 +199,12 @@ pub enum ReplyMode {
 pub(crate) enum State {
     /// Executes requests as they come.
     Open,
-    /// Waits for other shards, or for keys: what comes after it in the pipeline must see its effects.
+    /// Waits for other shards or for keys, because later requests in the pipeline must see this request's effects.
     Blocked,
     /// Waits for the end of a `CLIENT PAUSE`.
     Paused,
-    /// Waits for a closed store to open, for the next turn, for a barrier, or for the replies to what was forwarded.
+    /// Will retry its next request later: after a reload, in the next time slice, after a publish barrier, or once
+    /// forwarded requests have replies.
     Parked,
     /// Executes nothing more; closed once its replies are sent (`QUIT`, a protocol error, the end of its stream).
     Draining,
@@ -281,13 +280,13 @@ impl Session {
         self.queue = None;
     }
 
-    /// Its database and its address, for monitors.
+    /// The selected database and the client's address, for `MONITOR` lines.
     #[inline]
     pub(crate) fn sender(&self) -> (u32, &str) {
         (self.selection.database, &self.peer.address)
     }
 
-    /// The host and the port at which a replica says that its clients reach it.
+    /// The client-facing host and port that a replica has announced.
     pub(crate) fn replica_address(&self) -> (String, u16) {
         let peer = self
             .peer
@@ -343,13 +342,12 @@ impl Session {
             && self.replies.output().is_empty()
     }
 
-    /// Whether the session may do little else than subscribe: in RESP2 messages and replies would
-    /// be mixed up.
+    /// Whether the session is a RESP2 subscriber. It is limited to a few commands, since messages and replies would be indistinguishable.
     pub(crate) fn is_restricted(&self) -> bool {
         self.client.version == RespVersion::V2 && self.subscribed.any()
     }
 
-    /// Whether the session waits for its requests in a batch, or for the answer to a question.
+    /// Whether the session waits for other shards to run its batched requests or to answer a query.
     pub(crate) fn waits_for_shards(&self) -> bool {
         self.state == State::Blocked && self.blocked.is_none()
     }
@@ -375,7 +373,7 @@ impl Session {
         self.input.len()
     }
 
-    /// Bytes held of its requests: not executed yet, or queued by `MULTI`, by estimate.
+    /// The estimated size of the requests that are unprocessed or queued by `MULTI`.
     pub(crate) fn request_bytes(&self) -> usize {
         self.input.len() + self.queue.as_ref().map_or(0, |queue| queue.len_bytes())
     }
@@ -427,7 +425,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_as_long_as_it_is_on_the_wire() {
+    fn the_reported_request_size_equals_its_resp_encoding() {
         let request = RequestBuffer::from_slices([&b"CLIENT"[..], b"LIST"]);
         let asking = AskingRequest::of(request.args());
         assert_eq!(

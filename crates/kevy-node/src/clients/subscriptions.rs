@@ -15,35 +15,35 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) mod directory;
 
-/// What a subscription costs beside its name, by estimate.
+/// The estimated memory of a subscription, excluding its name.
 const SUBSCRIPTION_BYTES: usize = 448;
 
-/// What is subscribed to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
     /// A channel (`SUBSCRIBE`).
     Channel,
     /// All channels that match a pattern (`PSUBSCRIBE`).
     Pattern,
-    /// A channel of its own kind (`SSUBSCRIBE`), whose messages come by `SPUBLISH`.
+    /// A shard channel (`SSUBSCRIBE`), which receives the messages of `SPUBLISH`.
     ShardChannel,
 }
 
-/// All topics, in the order in which `RESET` and closing let go of them.
+/// All kinds of subscription, in the order in which `RESET` and closing cancel them.
 const TOPICS: [Topic; 3] = [Topic::Channel, Topic::Pattern, Topic::ShardChannel];
 
-/// A message on its way. Copying it copies references to the bytes.
+/// A published message. Clones share the bytes.
 #[derive(Clone, Debug)]
 pub struct Publication {
     /// Where the message is published.
     pub channel: Bytes,
-    /// What is published.
+    /// The payload.
     pub message: Bytes,
-    /// Whether `SPUBLISH` did it: it reaches subscribers of shard channels instead of the others.
+    /// Whether the message is from `SPUBLISH`, and so reaches only subscribers of shard channels.
     pub sharded: bool,
     /// Set for a keyspace event under `[cluster] node_local`: subscribers on the ports of other shards do not get it.
     pub(crate) origin: Option<ShardId>,
-    /// Another member with scopes has relayed it.
+    /// Whether another cluster member relayed the message to this node.
     pub(crate) is_from_member: bool,
 }
 
@@ -65,7 +65,7 @@ pub struct Subscribed {
 }
 
 impl Subscribed {
-    /// Whether there is any: the session is a pub/sub client.
+    /// Whether the session has any subscription.
     pub fn any(&self) -> bool {
         !(self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty())
     }
@@ -75,7 +75,7 @@ impl Subscribed {
         self.names(topic).len()
     }
 
-    /// The number that confirmations carry: channels and patterns count together, shard channels for themselves.
+    /// The subscription count for a confirmation reply. Channels and patterns are counted together, and shard channels separately.
     pub fn confirmed(&self, topic: Topic) -> usize {
         match topic {
             Topic::Channel | Topic::Pattern => self.channels.len() + self.patterns.len(),
@@ -112,7 +112,7 @@ impl Subscribed {
 
 type Subscribers = BTreeMap<Bytes, BTreeSet<Slot>>;
 
-/// The subscribers of one shard, by what they subscribed to. Sorted, so that deliveries have one order.
+/// One shard's subscribers, by channel or pattern. The maps are sorted so that the delivery order is deterministic.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     channels: Subscribers,
@@ -159,7 +159,7 @@ impl Subscriptions {
         }
     }
 
-    /// Hands out a message with the subscribers of its channel, then with those of each pattern that matches.
+    /// Calls `take` with the message and the subscribers of its channel, and then once for each matching pattern.
     fn for_each_match(
         &self,
         publication: &Publication,
@@ -189,7 +189,7 @@ impl Subscriptions {
         }
     }
 
-    /// Appends what one session gets of a message.
+    /// Appends the message to `out` once for each of the session's matching subscriptions.
     pub(crate) fn encode_for(
         &self,
         session: &Session,
@@ -203,14 +203,14 @@ impl Subscriptions {
         });
     }
 
-    /// Takes the subscriptions of a session that comes from another shard.
+    /// Registers the subscriptions of a session that has moved here from another shard.
     pub(super) fn add_session(&mut self, session: &Session) {
         for (topic, name) in session.subscribed.all() {
             self.add_subscriber(session.slot, topic, name.clone());
         }
     }
 
-    /// Forgets the subscriptions of a session that takes them to another shard.
+    /// Unregisters the subscriptions of a session that moves to another shard.
     pub(super) fn remove_session(&mut self, session: &Session) {
         for (topic, name) in session.subscribed.all() {
             self.remove_subscriber(session.slot, topic, name);
@@ -238,7 +238,7 @@ impl Clients {
         &self.subscriptions
     }
 
-    /// Subscribes `session` to `name`, which it may be already.
+    /// Subscribes `session` to `name`. Does nothing if it is subscribed already.
     pub(crate) fn subscribe(
         &mut self,
         env: &Env,
@@ -319,7 +319,7 @@ impl Clients {
         count
     }
 
-    /// Delivers a message to the subscribers among our own sessions. Those that are about to leave get nothing more.
+    /// Delivers a message to this shard's subscribers. Sessions that are closing are skipped.
     pub(super) fn deliver(
         &mut self,
         env: &mut Env,

@@ -1,10 +1,11 @@
-//! Gives the mail of batches the order that one thread would have given it (decision 0007).
+//! Orders the mail of batches (messages, invalidations and the like) as a single thread would have produced it (decision 0007).
 //!
-//! While somebody observes that order, a batch takes a *ticket* with its place in the order of the stores. Its parts leave their
-//! mail with the ticket. The last part sorts it by request, and it is posted once all earlier tickets are closed. The mail of other
-//! units waits between the tickets.
+//! While any client can observe that order, each batch takes a numbered *ticket* when it is queued at the stores. Each
+//! part of the batch adds its mail to the ticket. The last part sorts the mail by request, and it is posted once all
+//! earlier tickets are closed. Mail from unbatched commands is queued between the tickets.
 //!
-//! A listener's reply must follow the mail of earlier batches too. So it stands behind a *fence*, which a piece of mail lifts.
+//! The reply to a subscriber or tracking client must follow the mail of earlier batches too. A *fence* holds the reply
+//! until a `Mail::Fence` arrives.
 
 use super::Clients;
 use super::mail::{Address, Letter, Mail};
@@ -21,19 +22,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-/// With so much mail behind an open ticket, no shard reads from clients.
+/// While more mail than this waits for unfinished batches, no shard reads from clients.
 const HELD_BYTES: usize = 8 * 1024 * 1024;
 
 /// The sort key of a piece of mail within its batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
-    /// Where its request or key lies in the batch's input. For a blocked client that is served: where the serving unit ends.
+    /// The offset in the batch's input of the request or key that caused the mail. For a served blocked client, it is
+    /// the end of the command or transaction that served it.
     pub(super) offset: u32,
     /// For a served blocked client: the offset of the write that made its key ready.
     pub(super) ready_at: Option<u32>,
 }
 
-/// The place of one batch in the order of the mail.
+/// Collects one batch's mail, and fixes its position in the delivery order.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     pub(crate) number: u64,
@@ -62,12 +64,12 @@ struct Line {
 struct Place {
     /// The mail of the batch, once all of its parts have ended.
     own: Option<Vec<Letter>>,
-    /// The mail of the units between this batch and the next.
+    /// The mail of the unbatched commands that ran between this batch and the next.
     behind: Vec<Letter>,
     bytes: usize,
 }
 
-/// The unposted mail that a shard puts aside while it runs a part with a ticket.
+/// A shard's own unposted mail, saved while it runs a part of a batch and restored afterwards.
 pub(crate) struct Aside(Vec<Letter>, Broadcasts);
 
 impl Line {
@@ -88,14 +90,15 @@ impl Line {
 }
 
 impl Clients {
-    /// False if the mail of all batches so far is in the mailboxes.
+    /// Whether some batch's mail has not been posted to the mailboxes yet.
     #[inline]
     pub(crate) fn has_open_tickets(&self) -> bool {
         let tickets = &self.shared.tickets;
         tickets.next.load(SeqCst) > tickets.first.load(SeqCst)
     }
 
-    /// Takes a ticket for a batch whose queues are locked. Each of its `fences` is an offset, a session and a fence's number.
+    /// Reserves a batch's position in the mail order. The queues of its stores must be locked. Each of `fences` is an
+    /// offset in the batch's input, a connection, and the number of the reply fence to lift at that offset.
     pub(crate) fn take_ticket(
         &self,
         stores: &Stores,
@@ -122,13 +125,13 @@ impl Clients {
         })
     }
 
-    /// Sets this shard's unposted mail aside before a batch part runs, since that mail belongs to later units.
+    /// Removes and returns this shard's unposted mail before a batch part runs, since that mail belongs to later commands.
     pub(crate) fn put_mail_aside(&mut self) -> Aside {
         self.post.position = Position::default();
         Aside(take(&mut self.post.outgoing), take(&mut self.broadcasts))
     }
 
-    /// The next mail is that of the request or key at this offset of its batch. Offsets only rise within a part.
+    /// Attributes subsequent mail to the request or key at `offset` in the batch's input. Offsets only rise within a part.
     #[inline]
     pub(crate) fn advance_position(&mut self, offset: u32) {
         self.post.position = self.post.position.max(Position {
@@ -137,7 +140,7 @@ impl Clients {
         });
     }
 
-    /// Leaves the mail of a part with its ticket. The part's store is still latched.
+    /// Adds the mail of a finished batch part to its ticket, and restores the shard's own mail. The part's store must still be latched.
     pub(crate) fn end_part(
         &mut self,
         (env, stores): (&mut Env, &Stores),
@@ -156,7 +159,7 @@ impl Clients {
         self.count_part(env, stores, ticket);
     }
 
-    /// A part has ended, or will never run. The last one closes the ticket.
+    /// Counts a batch part as finished or cancelled. After the last part, the batch's mail is posted as soon as all earlier mail is.
     pub(crate) fn count_part(&self, env: &mut Env, stores: &Stores, ticket: &Ticket) {
         if ticket.missing.fetch_sub(1, SeqCst) > 1 {
             return;
@@ -185,7 +188,8 @@ impl Clients {
         }
     }
 
-    /// Posts the mail of a unit. `first_queued` finds the first ticket in the queues of its latched stores: that batch follows the unit.
+    /// Posts an unbatched command's mail, or queues it after the unfinished batches that precede the command.
+    /// `first_queued` returns the lowest ticket still queued at the latched stores; that batch comes after the command.
     pub(crate) fn post_before(
         &mut self,
         env: &mut Env,
@@ -219,7 +223,7 @@ impl Clients {
         }
     }
 
-    /// Holds the session's next replies until all mail that precedes the running unit has arrived.
+    /// Holds the session's next replies until all mail from before the running command has arrived.
     pub(crate) fn fence_replies(&mut self, session: &mut Session) {
         let fence = Mail::Fence(session.id, session.replies.begin_fence());
         self.mail(Address::Connection(session.id), fence);
@@ -231,7 +235,7 @@ impl Clients {
         };
         session.replies.lift_fence(number);
         let slot = session.slot;
-        // A session that is closing or moving was waiting only for its fences.
+        // A session that is closing or moving to another shard can proceed once no fence holds its replies.
         if (session.is_input_closed || session.is_leaving) && !session.replies.has_fences() {
             self.resumed.push_back(slot);
         }

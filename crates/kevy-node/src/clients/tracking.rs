@@ -1,7 +1,7 @@
 //! Client-side caching (<https://redis.io/docs/latest/develop/reference/client-side-caching/>).
 //!
-//! A store keeps the connections that have read its keys or listen for a prefix. Whatever changes a key mails an [`Invalidation`]
-//! to their shards, which know how each client wants to be told. Decision record 0007 says why none is lost or early.
+//! A store records the connections that have read its keys or listen for a prefix. A change of a key sends an [`Invalidation`] to their
+//! shards, which apply each client's tracking options. Decision record 0007 explains why no invalidation is lost or sent early.
 
 pub(super) mod broadcast;
 pub(crate) mod client;
@@ -11,30 +11,30 @@ pub(super) mod redirects;
 use bytes::Bytes;
 use kevy_proto::ids::ConnectionId;
 
-/// On whose behalf a command runs.
+/// The client on whose behalf a command runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Asker {
-    /// The connection; none if nobody asked, as for what expires.
+    /// The connection, or `None` for the server's own actions, such as expiry.
     pub connection: Option<ConnectionId>,
-    /// Whether the keys it reads are to be remembered.
+    /// Whether the keys that the command reads are recorded for `CLIENT TRACKING`.
     pub tracks: bool,
 }
 
-/// Keys that clients have to forget.
+/// A notice that clients must drop keys from their caches.
 #[derive(Clone, Debug)]
 pub enum Invalidation {
-    /// A key that connections of the receiver have read.
+    /// A key that connections of the receiving shard have read.
     Key {
         /// The key.
         key: Bytes,
-        /// Who has read it.
+        /// The connections that have read the key.
         readers: Vec<ConnectionId>,
-        /// Who changed it, if a connection did: it need not be told if it does not want to.
+        /// The connection that changed the key, if any. With `NOLOOP` it is not notified.
         cause: Option<ConnectionId>,
     },
-    /// Keys whose names begin with what a connection listens for, sorted, each with who changed it.
+    /// Changed keys that match a connection's `BCAST` prefix, sorted, each with the connection that changed it.
     Broadcast {
-        /// Who listens.
+        /// The connection that registered the prefix.
         listener: ConnectionId,
         /// The keys.
         keys: Vec<(Bytes, Option<ConnectionId>)>,

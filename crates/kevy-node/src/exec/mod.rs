@@ -4,8 +4,8 @@
 //! latches of its stores, runs by plain calls, commits its effects, posts its messages and releases the latches. A connection's
 //! units run one after the other.
 //!
-//! `request` leads a request through `parse`, `admit`, `route`, `run` and `reply`. Under load it runs in a `batch`, on the core that
-//! owns its keys. `control` is what shards ask of each other besides.
+//! `request` leads a request through `parse`, `admit`, `route`, `run` and `reply`. Under load it runs in a `batch`, on
+//! the core that owns its keys. `control` has the other messages and queries between shards.
 
 mod admit;
 mod batch;
@@ -43,13 +43,13 @@ use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Attachment;
 
-/// What a shard keeps to run requests.
+/// A shard's state for executing requests.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Exec {
     unit: run::unit::Unit,
     reply_limit: reply::reply_limit::ReplyLimit,
-    /// Whether the host sends attachments.
+    /// Whether the host can send attachments: large values that a reply shares with the keyspace instead of copying.
     allows_attachments: bool,
     /// The attachments of the current reply.
     attachments: Vec<Attachment>,
@@ -74,7 +74,7 @@ pub(crate) struct Exec {
     /// The lookahead window, kept to reuse its allocations.
     window: Option<Box<parse::lookahead::Window>>,
     questions: control::questions::Questions,
-    /// A further request that the last answer has led to, in place of a reply.
+    /// A control request that a `Finish` callback has scheduled instead of replying.
     follow_up: Option<(ControlRequest, query::Finish)>,
 
     /// Sessions that have used up their time slice, and go on in the next turn.
@@ -83,7 +83,7 @@ pub(crate) struct Exec {
     expiry_backlog: Option<usize>,
     /// No command on keys is admitted any more.
     is_stopped: bool,
-    /// The running script is slow.
+    /// Whether this shard's running script has exceeded `busy-reply-threshold`.
     is_busy: bool,
     /// The shard is serving clients from within a slow script, or while it waits for one.
     is_serving_while_busy: bool,
@@ -145,7 +145,7 @@ impl Shard {
         self.env.shards()
     }
 
-    /// Does one piece of what units have left to do; false if nothing is left.
+    /// Does one piece of deferred work, such as delivering messages or resuming a session. Returns false if there is none.
     pub(crate) fn advance_execution(&mut self) -> bool {
         if self.clients.has_leftovers() {
             self.remove_leftovers();
@@ -206,7 +206,7 @@ impl Shard {
         }
     }
 
-    /// A session that is to move yields first, since its next request may block it again.
+    /// Resumes an unblocked session. One that is due to move to another shard yields first, since its next request may block it again.
     fn resume_unblocked(&mut self, slot: Slot) {
         if let Some(mut session) = self.clients.take_session(slot) {
             if session.is_leaving && session.state == State::Open {

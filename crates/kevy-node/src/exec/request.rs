@@ -23,7 +23,7 @@ pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 /// How much longer a pipeline runs while it holds the permit, because no shard works while the
 /// permit passes to a sleeping one.
 pub(super) const PERMIT_EXTENSION: Duration = Duration::from_micros(1500);
-/// How many bytes of replies end a time slice, so that output limits are looked at in time.
+/// A pipeline's time slice ends after this many bytes of replies, so that output limits are checked in time.
 const SLICE_BYTES: usize = 1024 * 1024;
 /// The largest buffer that is kept for the next reply.
 const KEPT_REPLY_BYTES: usize = 1024;
@@ -43,7 +43,7 @@ impl Shard {
             .set_current_command(index.unwrap_or(UNKNOWN_COMMAND));
     }
 
-    /// Counts what has run, after a request of `session`; a slow one is logged.
+    /// Records the durations of the commands run so far, and adds the session's last request to the slow log if it was slow.
     pub(super) fn settle_request(&mut self, session: &Session, args: Args<'_>) {
         if let Some(took) = self.metrics.settle_stopwatch(&self.env) {
             self.metrics.log_slow(
@@ -56,7 +56,7 @@ impl Shard {
         }
     }
 
-    /// A command of `session` waits for other shards: from now until its reply it is measured.
+    /// Starts timing a command that waits for other shards. The measurement ends with its reply.
     fn measure_waiting(&mut self, found: Found, session: &mut Session, args: Args<'_>) {
         // How long a client chose to wait says nothing about the server.
         if found.handler.flags().contains(Flags::BLOCKING) {
@@ -89,7 +89,7 @@ impl Shard {
         }
     }
 
-    /// Executes the whole requests at the start of `input`; how many bytes they were. Stops where the session must wait.
+    /// Executes the complete requests at the start of `input`, until the session must wait. Returns the number of bytes consumed.
     pub(crate) fn execute_input(&mut self, session: &mut Session, input: &[u8]) -> usize {
         if !self.stores.has_joined() && session.state == State::Open {
             self.park(session);
@@ -178,7 +178,7 @@ impl Shard {
         }
     }
 
-    /// Counts the requests that have run since the last window was opened.
+    /// Adds the unbatched requests that have run since the last lookahead to the routing statistics.
     #[inline]
     fn count_direct(&mut self, session: &mut Session) {
         let before = std::mem::replace(&mut session.routed_requests, session.client.requests);
@@ -221,7 +221,7 @@ impl Shard {
         None
     }
 
-    /// The session goes on in the next turn.
+    /// Ends the session's time slice. It resumes in the next event-loop iteration.
     pub(super) fn end_slice(&mut self, session: &mut Session) {
         session.state = State::Parked;
         self.exec.yielded.push(session.slot);
@@ -263,7 +263,7 @@ impl Shard {
         next
     }
 
-    /// Executes what is buffered of a session.
+    /// Executes a session's buffered input.
     pub(crate) fn execute_buffered(&mut self, session: &mut Session) {
         if session.input.is_empty() {
             return;
@@ -362,7 +362,7 @@ impl Shard {
         }
     }
 
-    /// Runs a command that was planned and latched for.
+    /// Runs a command on keys whose stores are already located and latched.
     #[inline]
     fn execute_on_keys(
         &mut self,

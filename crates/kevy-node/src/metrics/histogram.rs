@@ -1,13 +1,13 @@
-//! How often commands took how long: counts in buckets whose width is less than a hundredth of their value, as in the
-//! histograms behind Redis's `INFO latencystats` and `LATENCY HISTOGRAM`.
+//! Histograms of command durations. Each bucket is narrower than 1 % of its value, as in the histograms of Redis's
+//! `INFO latencystats` and `LATENCY HISTOGRAM`.
 
-/// Durations above this count as this, as in Redis: one second.
+/// Longer durations are clamped to one second, as in Redis.
 const MAX_NANOS: u64 = 1_000_000_000;
 
 /// The first bound that `LATENCY HISTOGRAM` shows; each further one is twice as large.
 const FIRST_BOUND_NANOS: u64 = 1024;
 
-/// A histogram of durations. It has buckets up to the longest that was recorded, 24 KiB at most, and none before the first.
+/// A histogram of durations. It allocates on first use, and grows to cover the longest recorded duration, up to 24 KiB.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram(Option<Box<hdrhistogram::Histogram<u64>>>);
 
@@ -20,7 +20,7 @@ impl Histogram {
         _ = self.buckets().record_n(nanos.min(MAX_NANOS), times);
     }
 
-    /// Adds what another one has counted.
+    /// Adds the counts of `other`.
     pub fn merge(&mut self, other: &Self) {
         if let Some(other) = &other.0 {
             _ = self.buckets().add(&**other);
@@ -38,7 +38,7 @@ impl Histogram {
         self.0.as_ref().map_or(0, |buckets| buckets.len())
     }
 
-    /// How many durations did not exceed `nanos`, to a hundredth of that.
+    /// How many durations did not exceed `nanos`. The bound is accurate to 1 %.
     pub fn count_up_to(&self, nanos: u64) -> u64 {
         let buckets = self.0.as_ref();
         buckets.map_or(0, |buckets| buckets.count_between(0, nanos))
@@ -60,8 +60,7 @@ impl Histogram {
         found.map_or(0, |bucket| bucket.value_iterated_to())
     }
 
-    /// For bounds that double, in microseconds, how many durations did not exceed them. Bounds that add nothing are left
-    /// out.
+    /// Cumulative counts at doubling bounds, as pairs of microseconds and count. Bounds at which the count does not grow are omitted.
     pub fn doubling_bounds(&self) -> Vec<(u64, u64)> {
         let (mut shown, mut seen, mut bound) = (Vec::new(), 0, FIRST_BOUND_NANOS);
         while let Some(buckets) = self.0.as_ref().filter(|buckets| seen < buckets.len()) {
@@ -88,7 +87,7 @@ impl Histograms {
         self.0[index].record(nanos, times);
     }
 
-    /// Adds what others have counted.
+    /// Adds the counts of `other`, command by command.
     pub fn merge(&mut self, other: &Self) {
         if self.0.len() < other.0.len() {
             self.0.resize_with(other.0.len(), Histogram::default);
@@ -109,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_duration_lies_in_its_bucket() {
+    fn a_duration_is_reported_within_one_percent() {
         let mut before = None;
         for nanos in (0..5000).chain((0..30).flat_map(|bit| [(1 << bit) - 1, 1 << bit])) {
             let mut histogram = Histogram::default();
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn histograms_add_up() {
+    fn merging_histograms_adds_their_counts() {
         let (mut one, mut other) = (Histogram::default(), Histogram::default());
         other.record(5_000_000_000, 2);
         one.merge(&other);

@@ -1,4 +1,4 @@
-//! What `LATENCY` tells: when something took longer than `latency-monitor-threshold`, by event
+//! The data of `LATENCY`: the operations that reached `latency-monitor-threshold`, by event
 //! (<https://redis.io/docs/latest/operate/oss_and_stack/management/optimization/latency-monitor/>).
 
 use super::Metrics;
@@ -14,11 +14,11 @@ pub const SAMPLES_PER_EVENT: usize = 160;
 pub enum Event {
     /// A command.
     Command,
-    /// A command that is said to take constant or logarithmic time.
+    /// A command with the `fast` flag, which means constant or logarithmic time.
     FastCommand,
     /// Removing expired keys.
     ExpireCycle,
-    /// Removing keys for want of memory.
+    /// Evicting keys at `maxmemory`.
     EvictionCycle,
 }
 
@@ -70,7 +70,7 @@ impl Series {
 pub struct Latencies(BTreeMap<Event, Series>);
 
 impl Latencies {
-    /// Notes that something took long.
+    /// Records a latency spike.
     pub fn add(&mut self, event: Event, sample: Sample) {
         self.0.entry(event).or_default().add(sample);
     }
@@ -88,7 +88,7 @@ impl Latencies {
         meant
     }
 
-    /// The series of all shards as one.
+    /// Merges the series of all shards.
     pub fn merged(all: impl IntoIterator<Item = Self>) -> Self {
         let mut samples: BTreeMap<Event, (Vec<Sample>, u64)> = BTreeMap::new();
         for (event, series) in all.into_iter().flat_map(|latencies| latencies.0) {
@@ -114,7 +114,7 @@ impl Latencies {
         self.0.iter().map(|(event, series)| (*event, series))
     }
 
-    /// The series of the event `name`, in either case.
+    /// The series of the event `name`, ignoring case.
     pub fn named(&self, name: &[u8]) -> Option<(Event, &Series)> {
         self.iter()
             .find(|(event, _)| name.eq_ignore_ascii_case(event.name().as_bytes()))

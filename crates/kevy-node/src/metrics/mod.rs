@@ -53,7 +53,7 @@ impl Metrics {
         &mut self.stats
     }
 
-    /// Whether the command of this number takes longer on a larger value.
+    /// Whether the command with this table index takes longer on a larger value.
     #[inline]
     pub(crate) fn grows_with_values(&self, index: usize) -> bool {
         self.speeds[index] == Speed::Other

@@ -2,7 +2,7 @@
 
 use crate::base::Sharing;
 
-/// How a request has run: in a batch, or directly for one of the other reasons.
+/// Whether a request ran in a batch. Each other variant is a reason why it ran directly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Route {
     Batched,
@@ -12,12 +12,12 @@ pub(crate) enum Route {
     Monitor,
     /// The state of its session, such as `WATCH`, a subscription, or a write under tracking.
     Session,
-    /// A command in its pipeline that no part can run.
+    /// The pipeline has a command that cannot be batched.
     Command,
-    /// A script in its pipeline that is not confined to one store.
+    /// The pipeline has a script that may use more than one store.
     Script,
     Memory,
-    /// A key in its pipeline that is forwarded, redirected, or awaited by a client that no part can serve.
+    /// The pipeline has a key that is forwarded, redirected, or awaited by a blocked client that needs cross-store locks.
     Key,
     /// A pause, a refusal, or a slow command.
     Refused,
@@ -51,7 +51,7 @@ const EXCLUSIVE_FIELDS: [&str; 4] = [
     "requests_exclusive_command",
 ];
 
-/// The counters of one shard, each by the variant of its enum.
+/// One shard's routing counters. Each array is indexed by the variants of its enum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Routing {
     routes: [u64; ROUTE_FIELDS.len()],

@@ -1,4 +1,4 @@
-//! The slow log: requests that took long, with who sent them. The process has one.
+//! The process-wide slow log: slow requests and the clients that sent them.
 
 use super::Metrics;
 use crate::base::Env;
@@ -23,7 +23,7 @@ pub struct SlowRequest {
     pub at: UnixMillis,
     /// How long it took, in microseconds.
     pub micros: u64,
-    /// Its arguments, cut as Redis cuts them.
+    /// The arguments, truncated as in Redis.
     pub arguments: Vec<Vec<u8>>,
     /// The client's address.
     pub address: String,
@@ -31,7 +31,6 @@ pub struct SlowRequest {
     pub client_name: Vec<u8>,
 }
 
-/// The log.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
     /// Newest first.
@@ -49,7 +48,6 @@ impl SlowLog {
         self.entries.len()
     }
 
-    /// Forgets all.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
@@ -70,7 +68,7 @@ pub(crate) fn is_slow(env: &Env, took: Duration) -> bool {
 }
 
 impl Metrics {
-    /// Logs a request if it has taken long. `EXEC` is not logged, what it runs is.
+    /// Adds a request to the slow log if it reached the threshold. `EXEC` itself is not logged, but its commands are.
     pub(crate) fn log_slow(
         &self,
         env: &Env,
@@ -95,7 +93,7 @@ impl Metrics {
     }
 }
 
-/// The arguments as the log keeps them. Passwords are not kept.
+/// Truncates the arguments for the slow log, and redacts passwords.
 fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
     if args.at(0).eq_ignore_ascii_case(b"auth") {
         let hidden = args.iter().skip(1).map(|_| b"(redacted)".to_vec());
@@ -169,7 +167,7 @@ mod tests {
 
     /// Observed on redis-server 7.0.15.
     #[test]
-    fn arguments_are_cut_as_redis_cuts_them() {
+    fn arguments_are_truncated_and_redacted_as_in_redis() {
         let cut =
             |words: &[&[u8]]| shortened(RequestBuffer::from_slices(words.iter().copied()).args());
         let long = [b'x'; 140];

@@ -6,21 +6,21 @@ use kevy_proto::time::{Instant, Now};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most codes of errors that are counted apart, as in Redis.
+/// The maximum number of distinct error codes that are counted, as in Redis.
 pub const MAX_ERROR_CODES: usize = 128;
 
-/// The number of a command that is not counted.
+/// The placeholder index of a command that is not counted.
 pub const UNKNOWN_COMMAND: usize = usize::MAX;
 
-/// How many commands' counters are published together.
+/// The number of commands that share one dirty bit for publishing their counters.
 const BLOCK_COMMANDS: usize = 8;
 
-/// What is counted of one command.
+/// The counters of one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CommandStats {
     /// Calls.
     pub calls: u64,
-    /// How long they took together; those that are measured in batches count with their shares.
+    /// The total duration of the calls. Commands that were timed together get equal shares.
     pub nanos: u64,
     /// Requests that were refused before they ran.
     pub rejected: u64,
@@ -28,7 +28,7 @@ pub struct CommandStats {
     pub failed: u64,
 }
 
-/// How a command came to its error.
+/// The stage at which a command failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The command was refused before it ran.
@@ -37,7 +37,7 @@ pub enum Failure {
     Failed,
 }
 
-/// What compaction has done.
+/// The statistics of active defragmentation.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CompactionStats {
     pub(crate) is_running: bool,
@@ -60,7 +60,7 @@ struct Sampled {
     busy: Duration,
 }
 
-/// What happened per second between the last two samples.
+/// The per-second rates between the last two samples.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Rates {
     pub(crate) replicated_input_bytes: u64,
@@ -69,11 +69,11 @@ pub(crate) struct Rates {
     pub(crate) busy_micros: u64,
 }
 
-/// What active expiry has cost.
+/// The statistics of active expiry.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ExpiryStats {
     pub(crate) time: Duration,
-    /// Turns that have used up their budget while more keys were due.
+    /// The expiry steps that used up their budget while more keys were due.
     pub(crate) limited_turns: u64,
 }
 
@@ -92,7 +92,7 @@ pub struct Stats {
     pub replicated_output_bytes: u64,
     /// Replicas that got a snapshot.
     pub full_syncs: u64,
-    /// Replicas that continued where they were.
+    /// Replicas whose partial resync was accepted.
     pub partial_syncs: u64,
     /// Replicas whose partial resync was refused.
     pub refused_partial_syncs: u64,
@@ -102,7 +102,7 @@ pub struct Stats {
     pub rejected_connections: u64,
     /// Requests executed for our own sessions.
     pub commands_processed: u64,
-    /// The duration of the longest turn, for which all other clients had to wait.
+    /// The duration of the longest event-loop iteration, for which all other clients had to wait.
     pub longest_turn: Duration,
     /// Errors replied.
     pub error_replies: u64,
@@ -118,9 +118,9 @@ pub struct Stats {
     pub input_bytes: u64,
     /// Bytes sent to clients.
     pub output_bytes: u64,
-    /// Units that held several stores.
+    /// Commands, transactions and scripts that used several stores.
     pub transactions: u64,
-    /// Units that took the permit because a latch was contended.
+    /// Multi-store requests that took the process-wide permit because a latch was contended.
     pub transactions_in_order: u64,
     /// Times that a latch was not free at once.
     pub locks_refused: u64,
@@ -137,9 +137,9 @@ pub struct Stats {
     pub(crate) routing: Routing,
     /// Connections that have left for another shard.
     pub(crate) connection_moves: u64,
-    /// In a summary: the core to which the shard is pinned.
+    /// The core to which the shard is pinned. Set only in a `Summary`.
     pub(crate) core: Option<usize>,
-    /// What is counted of each command, by its number in the command table.
+    /// The counters of each command, by its index in the command table.
     pub commands: Vec<CommandStats>,
     /// Requests per second lately.
     pub ops_per_second: u64,
@@ -147,17 +147,17 @@ pub struct Stats {
     pub input_bytes_per_second: u64,
     /// Bytes sent per second lately.
     pub output_bytes_per_second: u64,
-    /// Most bytes that keys and values took when a sample was taken.
+    /// The highest sampled size of the keys and values.
     pub peak_bytes: usize,
-    /// In a summary: keys that clients wait for, and those of them that consumers of groups wait for.
+    /// The number of keys with blocked clients, and how many of them `XREADGROUP` waits for. Set only in a `Summary`.
     pub(crate) blocking_keys: (usize, usize),
-    /// In a summary: the size of each database.
+    /// The size of each database. Set only in a `Summary`.
     pub(crate) databases: Vec<kevy_engine::keyspace::DatabaseSize>,
-    /// In a summary: sessions with subscriptions, sessions that watch keys, and watched keys that have not changed yet.
+    /// The numbers of subscribers, of sessions that watch keys, and of unchanged watched keys. Set only in a `Summary`.
     pub(crate) pubsub_clients: usize,
     pub(crate) watching_clients: usize,
     pub(crate) watched_keys: usize,
-    /// In a summary: what the table of tracked keys takes.
+    /// The memory of the client tracking table. Set only in a `Summary`.
     pub(crate) tracking_bytes: usize,
     pub(crate) compaction: CompactionStats,
     pub(crate) expiry: ExpiryStats,
@@ -168,12 +168,12 @@ pub struct Stats {
     /// Times that bytes were received from a client, and sent to one.
     pub(crate) reads: u64,
     pub(crate) writes: u64,
-    /// In a summary: keys that the start has loaded, and how many snapshots for the log have failed in a row.
+    /// The number of keys loaded at startup, and of consecutive failed log rewrites. Set only in a `Summary`.
     pub(crate) loaded_keys: u64,
     pub(crate) failed_rewrites: u64,
-    /// How many turns there were.
+    /// The number of event-loop iterations.
     pub(crate) turns: u64,
-    /// How long all turns took together.
+    /// The total duration of those iterations.
     pub(crate) busy: Duration,
     /// For how long the oldest write that is not durable has waited, as of the last sample.
     pub(crate) sync_lag: Duration,
@@ -304,7 +304,7 @@ impl Stats {
             *count += 1;
             return;
         }
-        // A script chooses its own code, which becomes part of a field's name in `INFO`.
+        // A script can choose any error code. Sanitize it, since it becomes part of a field name in `INFO`.
         let code = code.replace(
             |character: char| character.is_control() || "#:".contains(character),
             "_",
@@ -320,7 +320,7 @@ impl Stats {
         self.count_failure(index, how);
     }
 
-    /// Counts that the command with this number came to an error that is counted elsewhere.
+    /// Counts a failure of the command with this index. The error reply itself is counted separately.
     pub fn count_failure(&mut self, index: usize, how: Failure) {
         let Some(command) = self.command(index) else {
             return;
@@ -346,7 +346,7 @@ impl Stats {
         self.commands.resize(count, CommandStats::default());
     }
 
-    /// Has the whole summary published at the end of the turn.
+    /// Requests that the shard's whole summary be republished at the end of this event-loop iteration.
     pub(crate) fn mark_stale(&mut self) {
         self.is_stale = true;
     }
@@ -386,7 +386,7 @@ impl Stats {
         };
     }
 
-    /// Takes a sample of a log that is durable up to `stable` and ends at `end`, once a cron.
+    /// Updates `sync_lag` for a log that is durable up to `stable` and ends at `end`. The cron calls this.
     pub(crate) fn sample_log(&mut self, now: Instant, stable: u64, end: u64) {
         self.unsynced
             .take_if(|(position, _)| *position <= stable || *position > end);
@@ -408,7 +408,7 @@ impl Stats {
         }
     }
 
-    /// Takes a sample for what `INFO` tells per second, once a cron.
+    /// Updates the per-second rates and the memory peak for `INFO`. The cron calls this.
     pub fn sample(&mut self, now: Now, used_bytes: usize) {
         self.peak_bytes = self.peak_bytes.max(used_bytes);
         let before = self.sampled;

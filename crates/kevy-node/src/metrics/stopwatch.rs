@@ -1,8 +1,8 @@
-//! How long commands take, without a reading of the clock for each.
+//! Measures command durations without reading the clock for each command.
 //!
-//! A clock costs tens of nanoseconds, a `GET` a few hundred. So commands that take constant or logarithmic time and have few
-//! arguments are measured together, as many as run without a pause, and each is counted with its share; any other command
-//! is measured alone. Decision record 0009 has the reasons and what it costs.
+//! Reading the clock costs tens of nanoseconds, and a `GET` a few hundred. So consecutive commands that take constant
+//! or logarithmic time and have few arguments are timed together, and each gets an equal share. Any other command is
+//! timed alone. Decision record 0009 has the reasons and the trade-offs.
 
 use super::Metrics;
 use super::latency::Event;
@@ -14,12 +14,12 @@ use std::time::Duration;
 
 /// Most commands that are measured together.
 const MAX_TOGETHER: usize = 64;
-/// A command with more arguments is measured alone, however fast it is said to be.
+/// A command with more arguments is timed alone, even if it is flagged as fast.
 const MAX_ARGUMENTS_TOGETHER: usize = 16;
 /// With a `slowlog-log-slower-than` below this, in microseconds, each command is measured alone.
 const EXACT_BELOW_MICROS: i64 = 1000;
 
-/// Marks a command whose call is counted in another store.
+/// Marks a further fragment of a multi-store command. Its time is counted here, and its call with the first fragment.
 const FURTHER_SHARE: usize = 1 << (usize::BITS - 1);
 
 /// How long a command is expected to take.
@@ -39,14 +39,14 @@ pub(crate) struct Stopwatch {
     current: usize,
     /// Whether the command is to be measured alone.
     alone: bool,
-    /// The last reading.
+    /// The last clock reading.
     mark: Instant,
     /// The commands that have run since the last clock reading.
     unsettled: Vec<usize>,
 }
 
 impl Metrics {
-    /// Begins to measure what runs from now on.
+    /// Reads the clock to start a new measurement.
     #[inline]
     pub(crate) fn start_stopwatch(&mut self, env: &Env) {
         self.stopwatch.mark = env.clock();
@@ -88,25 +88,25 @@ impl Metrics {
         !self.stopwatch.unsettled.is_empty()
     }
 
-    /// Whether what has run is to be counted before anything else runs.
+    /// Whether the clock must be read, and the pending commands timed, before the next command runs.
     #[inline]
     pub(crate) fn is_measurement_due(&self) -> bool {
         let length = self.stopwatch.unsettled.len();
         length > 0 && (self.stopwatch.alone || length >= MAX_TOGETHER)
     }
 
-    /// Lets other commands be measured in the middle of one.
+    /// Swaps the stopwatch, so that other commands can be timed in the middle of a slow script.
     pub(crate) fn replace_stopwatch(&mut self, stopwatch: Stopwatch) -> Stopwatch {
         std::mem::replace(&mut self.stopwatch, stopwatch)
     }
 
-    /// Counts an error of the running command, which has run.
+    /// Counts the current command as failed during execution, along with its error.
     pub(crate) fn count_failed(&mut self, error: &ErrorReply) {
         self.stats
             .count_command_error(self.stopwatch.current, Failure::Failed, error);
     }
 
-    /// A command is about to run.
+    /// Prepares to time a command that is about to run.
     #[inline]
     pub(crate) fn measure(&mut self, env: &Env, index: usize, arguments: usize) {
         let threshold = env.settings().monitoring.slowlog_log_slower_than;

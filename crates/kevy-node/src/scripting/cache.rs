@@ -7,34 +7,32 @@ use hashbrown::HashMap;
 use kevy_lua::{ScriptFlags, sha1_digits};
 use std::collections::BTreeMap;
 
-/// How many scripts of `SCRIPT LOAD` are kept, and as many of `EVAL`; then the oldest of that kind are forgotten.
+/// The most scripts cached from `SCRIPT LOAD`, and separately from `EVAL`. Beyond it the oldest of that kind are evicted.
 pub(crate) const CACHED_SCRIPTS: usize = 65_536;
 /// The limit on the bytes of each kind of cached scripts.
 pub(crate) const CACHED_SCRIPT_BYTES: usize = 64 * 1024 * 1024;
-/// What a script costs beside its text, in bytes, by estimate.
+/// The estimated memory of a cached script, excluding its source.
 const SCRIPT_OVERHEAD_BYTES: usize = 448;
 
-/// How many texts [`RecentDigests`] has, and of how many bytes each at most.
+/// The number of entries in [`RecentDigests`], and the longest source that it caches.
 const RECENT_SCRIPTS: usize = 16;
 pub(super) const RECENT_SCRIPT_BYTES: usize = 16 * 1024;
 
 /// The digest of a script, as clients write it, in lower case.
 pub(crate) type Digest = [u8; 40];
 
-/// A script.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
-    /// Its text.
     pub(crate) source: Bytes,
     /// The flags in the script's shebang line, if it has one.
     pub(crate) flags: Option<ScriptFlags>,
     pub(crate) analysis: Analysis,
-    /// The script came by `SCRIPT LOAD`, so its clients may have no text to send again.
+    /// Whether the script came from `SCRIPT LOAD`. Its clients may then be unable to resend the source.
     is_loaded: bool,
     arrival: u64,
 }
 
-/// All scripts.
+/// The cached scripts, by SHA-1 digest.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
     scripts: HashMap<Digest, Script, FixedState>,
@@ -42,9 +40,9 @@ pub(crate) struct ScriptCache {
     kinds: [Arrivals; 2],
     arrivals: u64,
     flushes: u64,
-    /// How many scripts have made room for newer ones.
+    /// How many scripts were evicted to make room for newer ones.
     evictions: u64,
-    /// Grows whenever a script is forgotten.
+    /// Incremented by each eviction and flush.
     version: u64,
 }
 
@@ -55,7 +53,6 @@ struct Arrivals {
 }
 
 impl ScriptCache {
-    /// The script of this digest.
     pub(crate) fn get(&self, digest: &Digest) -> Option<&Script> {
         self.scripts.get(digest)
     }
@@ -117,7 +114,7 @@ impl ScriptCache {
         Some(script)
     }
 
-    /// Forgets all.
+    /// Removes all scripts.
     pub(crate) fn clear(&mut self) {
         *self = Self {
             flushes: self.flushes + 1,
@@ -171,7 +168,7 @@ impl RecentDigests {
     }
 }
 
-/// The digest that a client wrote, in any case.
+/// Converts a client's digest to lower case. Returns `None` if it is not 40 bytes long.
 pub(crate) fn digest_of(text: &[u8]) -> Option<Digest> {
     let mut digest: Digest = text.try_into().ok()?;
     digest.make_ascii_lowercase();
@@ -209,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_scripts_are_forgotten_when_there_are_too_many_bytes() {
+    fn the_oldest_scripts_are_evicted_above_the_byte_limit() {
         let mut cache = ScriptCache::default();
         let large = Bytes::from(vec![b' '; CACHED_SCRIPT_BYTES / 2]);
         for digest in [[b'a'; 40], [b'b'; 40], [b'c'; 40]] {

@@ -1,10 +1,10 @@
-//! Whether a script can reach anything but its declared keys, judged by its text.
+//! Static analysis of whether a script is *confined*: it accesses only the keys declared in `KEYS`.
 
 use kevy_engine::Command;
 use kevy_lua::CallSite;
 use kevy_proto::command::{Flags, Keys, Placement};
 
-/// What a script can reach.
+/// The state that a script can access. `None` means that no restriction is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Confinement {
     /// Its declared keys.
@@ -15,12 +15,12 @@ pub(crate) enum Confinement {
     None,
 }
 
-/// What the text of a script tells.
+/// The result of statically analyzing a script's source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Analysis {
     pub(crate) confinement: Confinement,
     pub(crate) may_loop: bool,
-    /// The script is likely to allocate far more than its request has bytes. Only a hint.
+    /// Whether the script is likely to allocate far more than the size of its request. Only a hint.
     pub(crate) may_amplify: bool,
 }
 
@@ -35,7 +35,7 @@ impl Analysis {
         Self::of_outline(kevy_lua::outline(source))
     }
 
-    /// What holds for every function of a library.
+    /// Analyzes a library as a whole. The result holds for each of its functions.
     pub(super) fn of_library(source: &[u8]) -> Self {
         Self::of_outline(kevy_lua::outline_library(source))
     }
@@ -60,7 +60,7 @@ fn command_of(call: &CallSite) -> Option<&'static Command> {
     commands.find(|command| call.command().eq_ignore_ascii_case(command.name.as_bytes()))
 }
 
-/// Whether a command can allocate by a number in its request, or by the values of other keys.
+/// Whether a command's allocation depends on a numeric argument or on other keys' values, rather than on the request's size.
 fn amplifies(command: &Command) -> bool {
     let reads_others = command.placement == Placement::Together
         && !matches!(command.keys, Keys::Range { last: 1, .. });
@@ -83,7 +83,7 @@ fn has_only_declared_keys(command: &Command, call: &CallSite) -> bool {
     let is_plain = command.subcommands.is_empty()
         && matches!(command.placement, Placement::Together | Placement::Split(_))
         && !command.flags.contains(Flags::MOVABLEKEYS)
-        // Renames may have to be staged, after a dry run.
+        // A rename may need a dry run, to log its large value in advance. That requires all stores.
         && !command.kind().renames();
     let (end, has_open_keys) = match last {
         0.. => (last as usize + 1, false),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_confined_if_every_key_of_every_call_is_declared() {
+    fn a_script_that_takes_all_keys_from_the_keys_table_is_classified_as_using_only_those() {
         for call in [
             "'INCR', KEYS[1]",
             "'set', KEYS[1], ARGV[1], 'PX', tonumber(ARGV[2])",
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_may_reach_an_undeclared_key_is_not_confined() {
+    fn a_script_that_may_access_more_than_its_declared_keys_is_classified_as_unrestricted() {
         for call in [
             "'get', ARGV[1]",
             "'get', unpack(ARGV)",

@@ -1,4 +1,4 @@
-//! A Lua for dry runs, which must not change the variables of libraries or draw the random numbers of real runs.
+//! A separate Lua state for dry runs, which must not change library variables or consume the random numbers of real runs.
 
 use super::Scripts;
 use super::cache::{Digest, digest_of};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// How many scripts and functions the dry-run state caches before it is reset.
 const KNOWN_SOURCES: usize = 256;
 
-/// Only code that may rename a key is compiled here, so most servers never start it.
+/// The Lua state for dry runs. It is created only for code that may rename a key, so most servers never need it.
 #[derive(Debug, Default)]
 pub(crate) struct DryRunVm {
     vm: Option<Box<Vm>>,

@@ -1,5 +1,5 @@
-//! The Lua states of functions. All shards share one, so that the variables of a library are the same for every client. A confined
-//! library has no variables, so each shard runs it in a state of its own.
+//! The Lua states of functions. All shards share one, so that a library's variables are the same for every client. A
+//! *confined* library uses only declared keys and has no variables, so each shard runs it in a state of its own.
 
 use super::Scripts;
 use super::confinement::{Analysis, Confinement};
@@ -21,7 +21,7 @@ pub(crate) struct FunctionVm {
 }
 
 impl FunctionVm {
-    /// The function that `FCALL` or `FCALL_RO` names, and the Lua to run it in.
+    /// Returns the function that `FCALL` or `FCALL_RO` names, and the Lua state to run it in.
     pub(crate) fn find(
         &mut self,
         scripts: &mut Scripts,
@@ -51,13 +51,13 @@ impl FunctionVm {
         Ok((vm, code))
     }
 
-    /// Forgets the variables of some libraries.
+    /// Unloads the named libraries, which resets their variables.
     pub(super) fn forget(&mut self, names: &[String]) {
         names.iter().for_each(|name| _ = self.loaded.remove(name));
     }
 }
 
-/// What one shard keeps to run confined functions.
+/// One shard's state for running confined functions, which use only their declared keys and no library variables.
 #[derive(Debug, Default)]
 pub(super) struct Confined {
     vm: Arc<Mutex<FunctionVm>>,
@@ -69,7 +69,8 @@ pub(super) struct Confined {
 }
 
 impl Scripts {
-    /// The Lua state in which a function runs. Unless the function is confined, the caller holds the permit.
+    /// Locks the Lua state for a function: this shard's own if the function is confined to its declared keys, and
+    /// otherwise the shared one. For the shared state, the caller must hold the process-wide permit.
     pub(crate) fn lock_functions(&mut self, name: &[u8]) -> ArcMutexGuard<RawMutex, FunctionVm> {
         match self.analysis_of_function(name).confinement {
             Confinement::Keys | Confinement::KeysAndClock => self.confined.vm.lock_arc(),

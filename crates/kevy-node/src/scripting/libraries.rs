@@ -1,5 +1,5 @@
-//! Changes of the libraries of functions (`FUNCTION LOAD`, `DELETE`, `FLUSH`, `RESTORE`): logged in every
-//! store. The other shards load them when they next need them.
+//! Changes to function libraries (`FUNCTION LOAD`, `DELETE`, `FLUSH`, `RESTORE`). They are logged in every store, and
+//! the other shards load them on next use.
 
 use super::Scripts;
 use super::payload;
@@ -9,13 +9,13 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-/// A shard that is behind by more changes compares all libraries.
+/// How many recent library changes are remembered. A shard that has missed more compares all libraries.
 const RECENT_CHANGES: usize = 256;
 
 impl Scripts {
-    /// Carries out the subcommand `name`, and lets the other shards know. Appends what has to be logged in every store.
-    /// `may_repeat`: the client sends it to every shard's port or to every member, so it is no error if it has been done already.
-    /// `at`: the time of the change, if other members are to learn of it.
+    /// Runs the `FUNCTION` subcommand `name`, publishes the change to the other shards, and appends its effects to
+    /// `logged`. With `may_repeat`, a change that was already made is not an error, since clients send it to every
+    /// shard port or member. `at` is the time of the change, if it is to be sent to other members.
     pub(crate) fn change_libraries(
         &mut self,
         (name, may_repeat, at): (&str, bool, Option<u64>),
@@ -26,7 +26,7 @@ impl Scripts {
     ) -> Result<(), ErrorReply> {
         self.sync_libraries();
         let mut reply = Encoder::new(out, version);
-        // A library that was loaded again begins anew, even if its text is the same.
+        // A reloaded library counts as changed even if its source is the same, so that its variables are reset.
         let changed = match name {
             "load" => {
                 let library = self.load_library(args, may_repeat, logged)?;
@@ -88,7 +88,7 @@ impl Scripts {
         }
     }
 
-    /// Loads what clients of other shards have changed.
+    /// Applies the library changes that were made on other shards.
     pub(crate) fn sync_libraries(&mut self) {
         if self.shared.libraries_version.load(Ordering::Acquire) == self.libraries_version {
             return;
@@ -128,7 +128,7 @@ impl Scripts {
         self.mirrors_libraries = is_whole;
     }
 
-    /// What rebuilds all libraries, for a snapshot. The store's latch is held, so they match its log.
+    /// The commands that rebuild all libraries, for a snapshot. The store's latch is held, so they match its log.
     pub(crate) fn library_effects(&mut self) -> Vec<RequestBuffer> {
         self.sync_libraries();
         let libraries = self.libraries.iter();
@@ -143,7 +143,7 @@ impl Scripts {
             .is_some_and(|library| library.code[..] == *code)
     }
 
-    /// Returns the library's name.
+    /// Runs `FUNCTION LOAD`, and returns the library's name.
     fn load_library(
         &mut self,
         args: Args<'_>,
@@ -254,7 +254,7 @@ impl Scripts {
         self.vm = Some(vm);
         if let Err(error) = restored {
             self.libraries = before;
-            // Here Redis does not quote the name.
+            // Unlike for `FUNCTION LOAD`, Redis does not quote the library's name in this error.
             let text = error.to_string().replace("Library '", "Library ");
             let text = text.replace("' already exists", " already exists");
             return Err(ErrorReply::Other(text.into()));
@@ -268,7 +268,7 @@ impl Scripts {
         Ok(())
     }
 
-    /// These libraries take the place of those that there are: a replica's are its primary's.
+    /// Replaces all of a replica's libraries with its primary's, which `effects` load.
     pub(crate) fn replace_libraries(&mut self, effects: &[RequestBuffer]) {
         self.sync_libraries();
         let names = self
@@ -323,6 +323,7 @@ impl Scripts {
 }
 
 fn differing_names(before: &Libraries, after: &Libraries) -> Vec<String> {
+    // Comparing pointers makes a reloaded library count as changed, even with the same source.
     let text_of = |all: &Libraries, name: &str| all.get(name).map(|library| library.code.as_ptr());
     let names: BTreeSet<_> = before
         .iter()

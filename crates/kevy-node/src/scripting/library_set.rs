@@ -5,7 +5,7 @@ use bytes::BytesMut;
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer, RespVersion};
 
-/// Libraries of functions. Each is compiled and checked as a server does it.
+/// A set of function libraries. Each is compiled and validated as on a server.
 #[derive(Debug)]
 pub struct LibrarySet(Scripts);
 
@@ -19,12 +19,12 @@ impl LibrarySet {
     /// Carries out `FUNCTION LOAD`, `DELETE`, `FLUSH` or `RESTORE`.
     ///
     /// # Errors
-    /// What a server would reply.
+    /// The error that a server would reply with.
     pub fn apply(&mut self, request: Args<'_>) -> Result<(), ErrorReply> {
         self.0.apply_to_libraries(request)
     }
 
-    /// The code of each library, by their names.
+    /// The source of each library, in name order.
     pub fn codes(&self) -> impl Iterator<Item = &[u8]> {
         self.0
             .libraries

@@ -24,7 +24,7 @@ impl Scripts {
         cache.get(digest).map(|script| script.source.clone())
     }
 
-    /// `SCRIPT LOAD`, on the shard of the connection: the digest.
+    /// Runs `SCRIPT LOAD` on the connection's shard, and returns the digest.
     pub(crate) fn load_script(&mut self, source: &[u8]) -> Result<String, ErrorReply> {
         let (code, digest) = (self.learn_script(source)?, self.recent.digest(source));
         self.change_cache(|cache| {
@@ -35,7 +35,7 @@ impl Scripts {
         Ok(code.name().to_owned())
     }
 
-    /// Keeps a script that may be new, if it compiles.
+    /// Returns a script's compiled code, compiling and caching it if it is new.
     pub(crate) fn learn_script(&mut self, source: &[u8]) -> Result<Code, ErrorReply> {
         let digest = self.recent.digest(source);
         if let Some(code) = self.cached_code(&digest).transpose() {
@@ -55,13 +55,13 @@ impl Scripts {
             .store(cache.version(), Ordering::Release);
     }
 
-    /// Grows whenever the cache forgets a script.
+    /// Increases whenever the cache evicts or flushes scripts.
     #[inline]
     fn cache_version(&self) -> u64 {
         self.shared.version.load(Ordering::Acquire)
     }
 
-    /// Grows whenever an [`Analysis`] may have become void: the cache forgets a script, or a library changes.
+    /// Increases whenever an [`Analysis`] may have become stale: the cache has dropped a script, or a library has changed.
     #[inline]
     pub(crate) fn version(&self) -> u64 {
         self.cache_version() + self.shared.libraries_version.load(Ordering::Acquire)
@@ -76,7 +76,7 @@ impl Scripts {
         let digest = if command.kind() == Kind::EvalSha {
             digest_of(script)
         } else {
-            // A longer text would be hashed twice.
+            // Longer scripts are skipped: their digests are not cached, so they would be hashed twice.
             (command.kind() == Kind::Eval && script.len() <= RECENT_SCRIPT_BYTES)
                 .then(|| self.recent.digest(script))
         };
@@ -85,7 +85,7 @@ impl Scripts {
             .unwrap_or(Analysis::UNKNOWN)
     }
 
-    /// Keeps the script of an `EVAL` that is about to run. Its errors are left to the run.
+    /// Compiles and caches an `EVAL` script before it runs. Errors are ignored here, since running it reports them.
     pub(crate) fn learn_ahead(&mut self, command: &Command, args: Args<'_>) {
         let source = args.at(1);
         if command.kind() == Kind::Eval
@@ -101,6 +101,7 @@ impl Scripts {
     /// Drops this shard's copies of the scripts that the cache has forgotten, without waiting for the next call.
     pub(crate) fn release_forgotten(&mut self) {
         if self.known_version != self.cache_version() {
+            // Any lookup refreshes the local state, so a dummy digest will do.
             self.look_up(&[0; size_of::<Digest>()]);
         }
     }

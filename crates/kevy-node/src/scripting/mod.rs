@@ -1,6 +1,6 @@
 //! The scripts and functions that clients have loaded (<https://redis.io/docs/latest/develop/programmability/>).
 //!
-//! Each shard has a Lua of its own (`kevy-lua`); it is made when the first script comes. The script cache and the texts of the
+//! Each shard has its own Lua state (`kevy-lua`), created for its first script. The script cache and the sources of the
 //! libraries are shared by all shards.
 
 mod cache;
@@ -38,17 +38,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// What a shard keeps for scripts.
+/// One shard's scripting state.
 #[derive(Debug)]
 pub(crate) struct Scripts {
     shard: ShardId,
     clock: Option<fn() -> Instant>,
     seed: u64,
     shared: Arc<SharedScripts>,
-    /// Lua; none before the first script, and while one runs.
+    /// The Lua state. `None` before the first script, and while a script runs.
     vm: Option<Box<Vm>>,
     recent: RecentDigests,
-    /// Scripts that the cache has at `known_version`. Locking it for each call would write to memory that all cores use.
+    /// This shard's copy of the cached scripts' analyses, as of `known_version`. Locking the shared cache for each call
+    /// would cause cache-line contention.
     known: HashMap<Digest, Analysis, FixedState>,
     known_version: u64,
     /// The script that was looked up last, cached because one call looks it up several times.
@@ -65,24 +66,24 @@ pub(crate) struct Scripts {
     is_running: bool,
 }
 
-/// What `INFO` tells of a shard's scripts.
+/// One shard's scripting statistics, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScriptingReport {
     /// Memory of Lua, in bytes.
     pub lua_bytes: usize,
     /// Scripts in the cache.
     pub scripts: usize,
-    /// Their memory, in bytes, by estimate.
+    /// The estimated memory of the cached scripts, in bytes.
     pub script_bytes: usize,
     /// Functions.
     pub functions: usize,
     /// Libraries.
     pub libraries: usize,
-    /// Their memory, in bytes, by estimate.
+    /// The estimated memory of the libraries, in bytes.
     pub function_bytes: usize,
 }
 
-/// What all shards know of scripts.
+/// The scripting state that all shards share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedScripts {
     cache: RwLock<ScriptCache>,
@@ -100,9 +101,9 @@ struct SharedLibraries {
     version: u64,
     /// The source of each library, by name.
     texts: BTreeMap<String, Bytes>,
-    /// For each of the last versions, the one library in which it differs from that before it.
+    /// The name of the library that each recent version changed, newest first.
     recent: VecDeque<String>,
-    /// With scopes: when each was last loaded or deleted on any member, in Unix microseconds. It is not stored.
+    /// With scopes: when each library was last loaded or deleted on any member, in Unix microseconds. It is not persisted.
     changed_at: BTreeMap<String, u64>,
 }
 
@@ -153,7 +154,7 @@ impl Scripts {
         payload::encode(self.libraries.iter().map(|(_, library)| &library.code[..]))
     }
 
-    /// The shard's Lua, taken out while it is at work; made when it is needed first.
+    /// Takes the shard's Lua state out for a run, creating it on first use.
     pub(crate) fn take_vm(&mut self) -> Result<Box<Vm>, ErrorReply> {
         self.vm.take().map_or_else(|| self.new_vm(), Ok)
     }

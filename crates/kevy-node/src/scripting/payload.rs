@@ -1,15 +1,14 @@
-//! What `FUNCTION DUMP` writes and `FUNCTION RESTORE` reads: libraries as they stand in an RDB file of Redis 7, with the footer
-//! of `DUMP`.
+//! The payload of `FUNCTION DUMP` and `FUNCTION RESTORE`: libraries in Redis 7's RDB encoding, with the footer of `DUMP`.
 
 use kevy_engine::rdb::{Reader, payload, put_string};
 use kevy_proto::resp::ErrorReply;
 
-/// Says that a library follows.
+/// The RDB opcode of a function library.
 const LIBRARY: u8 = 245;
-/// The version of RDB files that has libraries.
+/// The RDB version that introduced function libraries.
 const VERSION: u16 = 10;
 
-/// The payload of libraries.
+/// Encodes library sources as a payload.
 pub(super) fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for code in codes {
@@ -22,7 +21,7 @@ pub(super) fn encode<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The code of each library in a payload.
 ///
 /// # Errors
-/// It is damaged, or holds something else.
+/// The payload is corrupt, or holds something other than libraries.
 pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
     let mut reader = Reader::new(payload::open(bytes)?);
     let mut codes = Vec::new();

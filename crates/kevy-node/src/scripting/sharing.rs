@@ -11,7 +11,7 @@ const MAX_DELETED: usize = 4096;
 #[derive(Debug)]
 pub(crate) struct LibraryChange {
     pub(crate) name: String,
-    /// The time of the change in Unix microseconds, or 0 if it precedes the start of every member.
+    /// The time of the change in Unix microseconds, or 0 if it is unknown because every member has restarted since.
     pub(crate) at: u64,
     /// None if it was deleted.
     pub(crate) code: Option<Bytes>,
@@ -47,7 +47,7 @@ impl Scripts {
         !shared.texts.is_empty() || !shared.changed_at.is_empty()
     }
 
-    /// The version of the libraries and the last change of each, unless that version is `known`.
+    /// Returns the version of the libraries and the last change of each, or `None` if the version still equals `known`.
     pub(crate) fn library_changes(&self, known: Option<u64>) -> Option<(u64, Vec<LibraryChange>)> {
         let shared = self.shared.libraries.lock();
         let deleted = (shared.changed_at.keys()).filter(|name| !shared.texts.contains_key(*name));
@@ -61,8 +61,8 @@ impl Scripts {
         })
     }
 
-    /// Takes another member's change if it is the later one, and appends what has to be logged. Returns false if both have the
-    /// library with different code, and neither knows which is later.
+    /// Applies another member's library change if it is newer than the local one, and appends its effects to `logged`.
+    /// Returns false if the sources differ and neither has a timestamp.
     pub(crate) fn adopt_library(
         &mut self,
         theirs: &LibraryChange,
@@ -73,6 +73,7 @@ impl Scripts {
         if theirs.at == 0 && own.at == 0 && own.code.is_some() {
             return Ok(own.code == theirs.code);
         }
+        // Equal timestamps are ordered by source, so that all members choose the same winner.
         if (theirs.at, &theirs.code) <= (own.at, &own.code) {
             return Ok(true);
         }
@@ -92,7 +93,7 @@ impl Scripts {
         };
         let loaded = change("load", &[b"LOAD", b"REPLACE", code], Some(theirs.at));
         if loaded.is_err() && own.code.is_some() {
-            // Two libraries may have swapped the name of a function. Without the outdated one, both load when they are sent again.
+            // Two libraries may have swapped a function name. Deleting the outdated library lets both load when they are sent again.
             change("delete", &delete, None)?;
         }
         loaded.map(|()| true)

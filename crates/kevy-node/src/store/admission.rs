@@ -1,4 +1,4 @@
-//! What the owners of the stores allow. If one of them refuses, the whole process does, so no command stops half way.
+//! Whether each shard currently allows reads and writes. If one shard refuses, the whole process does, so no command stops half way.
 
 use super::Stores;
 use crate::base::{Env, ShardConfig};
@@ -7,21 +7,21 @@ use kevy_proto::resp::ErrorReply;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What one owner allows, or several together.
+/// The restrictions on commands that one shard imposes, or several shards combined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admission {
     /// Why writes are refused.
     pub(crate) writes: Option<ErrorReply>,
     /// Why reads are refused.
     pub(crate) reads: Option<ErrorReply>,
-    /// Commands wait: the store is in the middle of a change that takes several turns.
+    /// Whether commands must wait, because the store is in a load or reload that takes several event-loop iterations.
     pub(crate) is_closed: bool,
-    /// A snapshot is so far behind that clients are not read.
+    /// Whether a running snapshot has fallen so far behind that the shards stop reading from clients.
     pub(crate) is_congested: bool,
 }
 
 impl Admission {
-    /// A store with files is closed until they are loaded.
+    /// Returns the state at startup. With a log, the store stays closed until its files are loaded.
     pub(super) fn initial(config: &ShardConfig) -> Self {
         Self {
             is_closed: config.journal.is_some(),
@@ -30,12 +30,12 @@ impl Admission {
     }
 }
 
-/// What a shard knows of admission.
+/// A shard's cached copy of the restrictions that all shards have published.
 #[derive(Debug, Default)]
 pub(super) struct AdmissionView {
-    /// What this shard has published.
+    /// The restrictions that this shard has published.
     own: Admission,
-    /// What the others had published at `version`.
+    /// The combined restrictions of the other shards, as of `version`.
     others: Admission,
     version: u64,
 }
@@ -59,18 +59,17 @@ impl Stores {
         }
     }
 
-    /// What the other shards allow.
+    /// The combined restrictions of the other shards.
     pub(crate) fn admission_elsewhere(&self) -> &Admission {
         &self.admission.others
     }
 
-    /// What this shard has published.
     #[inline]
     pub(crate) fn published_admission(&self) -> &Admission {
         &self.admission.own
     }
 
-    /// Publishes what this shard allows. It holds the permit.
+    /// Publishes this shard's restrictions on commands. The caller must hold the process-wide permit.
     pub(crate) fn set_admission(&mut self, env: &mut Env, admission: Admission) {
         let own = &self.admission.own;
         let opens = own.writes.is_some() && admission.writes.is_none();
@@ -82,7 +81,7 @@ impl Stores {
     }
 }
 
-/// The admission of every store. It seldom changes, so shards keep a copy and compare versions.
+/// The restrictions that each shard has published. They seldom change, so shards cache them and compare versions.
 #[derive(Debug)]
 pub(crate) struct Admissions {
     version: AtomicU64,
@@ -107,7 +106,7 @@ impl Admissions {
         self.version.fetch_add(1, Ordering::Release);
     }
 
-    /// What all shards but `own` allow together.
+    /// Combines the restrictions of all shards except `own`.
     pub(crate) fn of_others(&self, own: ShardId) -> Admission {
         let by_shard = self.by_shard.lock();
         let others = || {

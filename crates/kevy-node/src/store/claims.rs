@@ -1,16 +1,17 @@
-//! Claims on this shard's store, for `DEBUG RELOAD`, which takes several turns, and for the requests that wait for its end.
+//! Claims: locks on this shard's store that last across event-loop iterations. They are taken by `DEBUG RELOAD` and by
+//! the requests that wait for it.
 
 use super::Stores;
 use super::lock_table::{Access, Claim, LockTable, Ticket};
 use kevy_proto::ids::TransactionId;
 use std::collections::BTreeMap;
 
-/// What is done once a claim is held.
+/// The action to take once a queued claim (a lock request) is granted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Waiting {
     /// The requesting shard is notified, and holds the claim until it releases it.
     Holder(TransactionId, Access),
-    /// The files are read back; the claim is held under this name meanwhile.
+    /// The store is reloaded from its files. The claim is held under this id meanwhile.
     Reload(TransactionId),
 }
 
@@ -19,7 +20,7 @@ pub(crate) enum Waiting {
 pub(super) struct Claims {
     table: LockTable,
     waiting: BTreeMap<Ticket, Waiting>,
-    /// The claims that are held across turns.
+    /// The granted claims that stay held across event-loop iterations.
     held: BTreeMap<TransactionId, (Ticket, Access)>,
 }
 
@@ -47,7 +48,7 @@ impl Stores {
         self.claims.table.len()
     }
 
-    /// Whether this shard's store is in the middle of a change that takes several turns.
+    /// Whether this shard's store is locked exclusively, as it is during `DEBUG RELOAD`.
     pub(crate) fn is_store_claimed(&self) -> bool {
         self.claims
             .held
@@ -66,22 +67,22 @@ impl Stores {
         is_held.then_some(ticket)
     }
 
-    /// What a granted claim is for. It must then be kept or ended.
+    /// Removes and returns the action of a granted claim. The caller must then call `keep_claim` or `end_claim`.
     pub(crate) fn take_granted(&mut self, ticket: Ticket) -> Option<Waiting> {
         self.claims.waiting.remove(&ticket)
     }
 
-    /// Holds a granted claim across turns, under the name `id`.
+    /// Keeps a granted claim held across event-loop iterations, under `id`.
     pub(crate) fn keep_claim(&mut self, id: TransactionId, ticket: Ticket, access: Access) {
         self.claims.held.insert(id, (ticket, access));
     }
 
-    /// The ticket of a claim that was kept. It must then be ended.
+    /// Removes and returns the ticket stored by `keep_claim`. The caller must then call `end_claim`.
     pub(crate) fn take_kept(&mut self, id: TransactionId) -> Option<Ticket> {
         self.claims.held.remove(&id).map(|(ticket, _)| ticket)
     }
 
-    /// Ends a claim, and appends the claims that this grants.
+    /// Releases a claim, and appends the waiting claims that become held to `granted`.
     pub(crate) fn end_claim(&mut self, ticket: Ticket, granted: &mut Vec<Ticket>) {
         self.claims.table.release(ticket, granted);
     }

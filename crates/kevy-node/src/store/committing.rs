@@ -1,4 +1,4 @@
-//! Effects on their way from a command to the lanes, from which any shard writes them to the log (decision 0021).
+//! Stages the effects of commands and commits them to per-store buffers (lanes), which any shard can write to the log (decision 0021).
 
 use super::{BACKLOG_BYTES, Stores, key_of};
 use crate::base::Env;
@@ -9,17 +9,17 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::log::key_of_effect;
 use kevy_proto::resp::Args;
 
-/// From this size on a lane does not wait for the end of the turn.
+/// A store's commit buffer (lane) of this size is written to the log at once, not at the end of the event-loop iteration.
 const EARLY_LOG_BYTES: usize = 64 * 1024;
 
-/// What one shard keeps about its commits.
+/// One shard's bookkeeping for committing effects.
 #[derive(Debug, Default)]
 pub(super) struct Committing {
     /// The number of cross-store ordering points that the running unit has staged, and the process-wide number of the
     /// first once it commits.
     barriers: u64,
     first_barrier: u64,
-    /// Set while a command runs on every store: the barrier under which its keyless effects are logged once.
+    /// Set while a command such as `FLUSHALL` runs on every store: the ordering point at which its keyless effects are logged only once.
     flush: Option<u64>,
     /// This shard has committed or unpinned an epoch since it last moved commits to the log.
     owes_collection: bool,
@@ -28,20 +28,21 @@ pub(super) struct Committing {
 }
 
 impl Stores {
-    /// Each lane notes the scopes that its commits have changed.
+    /// The per-store buffers of commits that await the log. Each also records the scopes that its commits have changed.
     #[inline]
     pub(crate) fn lanes(&self) -> &Lanes<Changed> {
         &self.shared.lanes
     }
 
-    /// Stages the effects of the running command in a latched store. Long ones move there with their buffer if nobody else reads them.
+    /// Stages the effects of the running command in a latched store. Large effects are moved instead of copied if
+    /// nothing else needs to read them.
     #[inline]
     pub(crate) fn stage_effects(&mut self, env: &Env, id: ShardId) {
         if let Some(barrier) = self.committing.flush {
             return self.stage_flush(id, barrier);
         }
         let (store, effects) = self.with_effects(id);
-        // From this size on the effects would be written alone anyway.
+        // Effects of this size would get a log write of their own anyway.
         let long_bytes = env.large_value_bytes().unwrap_or(EARLY_LOG_BYTES);
         if effects.encoded().bytes().len() >= long_bytes
             && !(store.log.has_staged() || store.is_observed())
@@ -81,7 +82,8 @@ impl Stores {
         }
     }
 
-    /// Stages an effect of a command for which `host` has borrowed entries. Returns the store of its key.
+    /// Stages an effect of a multi-store command in the store that owns its key, and returns that store. A keyless
+    /// effect goes to `host`, the store on which the command ran.
     pub(crate) fn stage_by_key(&mut self, env: &Env, host: ShardId, effect: Args<'_>) -> ShardId {
         let owner = key_of(effect).map_or(host, |key| env.map().owner_of_key(key));
         let lenders = kevy_log::routing::lenders(env.map(), effect);
@@ -103,7 +105,7 @@ impl Stores {
         self.committing.barriers - 1
     }
 
-    /// Gives the barriers of the running unit their place among all others. Its commits follow, under the same latches.
+    /// Reserves process-wide sequence numbers for the staged cross-store barriers. The caller must commit before it releases its latches.
     #[inline]
     pub(crate) fn number_barriers(&mut self) {
         if self.committing.barriers > 0 {
@@ -112,7 +114,7 @@ impl Stores {
         }
     }
 
-    /// Commits what is staged in a latched store, in the epoch that `choose` returns for the open one.
+    /// Commits a latched store's staged effects, and returns their epoch. `choose` receives the open epoch and returns the epoch to use.
     #[inline]
     pub(crate) fn commit(&mut self, id: ShardId, choose: impl FnOnce(u64) -> u64) -> u64 {
         if self.get(id).tap.is_some() {
@@ -141,7 +143,7 @@ impl Stores {
         epoch
     }
 
-    /// Pins the open epoch until [`Stores::unpin`].
+    /// Keeps the open commit epoch from being written to the log until [`Stores::unpin`]. Returns that epoch.
     pub(crate) fn pin(&self) -> u64 {
         self.count(Sharing::CounterWrites);
         self.lanes().pin(1)
@@ -160,13 +162,13 @@ impl Stores {
         std::mem::take(&mut self.committing.has_large_commits)
     }
 
-    /// Whether commits may wait for this shard to write them.
+    /// Whether there may be commits that this shard has to write to the log.
     #[inline]
     pub(crate) fn owes_collection(&self) -> bool {
         self.committing.owes_collection
     }
 
-    /// Other shards have left their commits to this one.
+    /// Makes this shard responsible for logging commits that other shards made on its behalf.
     pub(crate) fn owe_collection(&mut self) {
         self.committing.owes_collection = true;
     }
@@ -188,7 +190,7 @@ impl Stores {
         })
     }
 
-    /// The log has ended: no reply waits for it any more. All stores are latched.
+    /// Drops pending commits and releases all replies that wait for the log, after the log was switched off. All stores must be latched.
     pub(crate) fn forget_log(&mut self) {
         self.redis_feed().close("the log was switched off");
         let mut closed = Closed::default();
@@ -197,7 +199,7 @@ impl Stores {
             closed.clear();
         }
         self.watermark().set_unstable_keys(None);
-        // Every shard looks at its replies afterwards, so nobody has to be woken.
+        // Every shard rechecks its held replies afterwards, so none has to be woken here.
         self.watermark().settle(closed.epoch(), |_| {});
     }
 }

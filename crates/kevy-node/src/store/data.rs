@@ -1,4 +1,4 @@
-//! One store: what a latch guards.
+//! A store: one shard's keys and related state, protected by one mutex (its latch).
 
 use super::KeyRef;
 use super::effect_forms::EffectForms;
@@ -20,34 +20,34 @@ use kevy_proto::time::Now;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-/// What one latch guards. Each part keeps its own invariants; commands borrow several at once.
+/// One shard's keys and related state, protected by one latch. Each field keeps its own invariants; commands borrow several at once.
 #[derive(Debug)]
-// Stores are allocated side by side, and used on different cores.
+// The alignment prevents false sharing: stores are allocated side by side but used on different cores.
 #[repr(align(128))]
 pub(crate) struct Store {
     pub(crate) keyspace: Keyspace,
     pub(crate) log: LogBuffer,
-    /// By [`Replacement`]: keys that are being loaded to take the place of `keyspace`.
+    /// Keyspaces that are being loaded to replace `keyspace`, indexed by [`Replacement`].
     replacements: [Option<Box<Keyspace>>; 2],
-    /// The number of the walk for which `keyspace` has a snapshot; 0 if there is none.
+    /// The id of the snapshot pass that is iterating over `keyspace`, or 0 if there is none.
     pub(crate) walk: u64,
     /// The scopes of the effects that are staged in `log`.
     pub(crate) changed: Changed,
-    /// Set while a Redis follows this server.
+    /// Collects this store's commits for Redis replicas, while this server has any.
     pub(super) tap: Option<Box<Tap>>,
     pub(super) forms: EffectForms,
     pub(crate) watches: Watches,
     pub(crate) tracking: TrackingTable,
     pub(crate) waiters: Waiters,
-    /// The process has stopped in the middle of a script that wrote here.
+    /// Whether the process shut down in the middle of a script that had written to this store.
     pub(crate) is_abandoned: bool,
-    /// How many keys the start or the last full sync has loaded.
+    /// The number of keys loaded at startup or by the last full sync.
     pub(crate) loaded_keys: usize,
     /// Changes since the start of the process.
     changes: u64,
-    /// Whether `maxmemory` is set. Without it the shared counters are not kept up.
+    /// Whether `maxmemory` is set. The shared memory counters are maintained only if it is.
     pub(super) is_limited: bool,
-    /// This store's part of the process-wide count of memory.
+    /// The bytes that this store has added to the process-wide memory counter.
     pub(super) reported_bytes: usize,
     pub(super) credit_bytes: usize,
     pub(super) policy: Policy,
@@ -56,7 +56,7 @@ pub(crate) struct Store {
     pub(super) ranked_keys: Option<usize>,
 }
 
-/// Why all keys of a store are loaded anew, beside those that serve.
+/// The reason for loading a second keyspace, which will replace the store's live one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replacement {
     FullSync,
@@ -97,7 +97,7 @@ impl Store {
         store
     }
 
-    /// Takes the settings that concern keys.
+    /// Applies the settings that affect the keyspace.
     pub(crate) fn configure(&mut self, settings: &Settings) {
         self.is_limited = settings.server.maxmemory > 0;
         self.credit_bytes =
@@ -159,7 +159,7 @@ impl Store {
     }
 }
 
-/// Frees most of a map that is less than an eighth full. A small one stays, since it would soon grow again.
+/// Shrinks a map that is less than an eighth full. A small map is left alone, since it would soon grow again.
 pub(super) fn shrink<K: Eq + Hash, V>(map: &mut HashMap<K, V, impl BuildHasher>) {
     const KEPT_BYTES: usize = 4096;
     // Removals lower `capacity`, so the size of the allocation is the measure.
@@ -177,7 +177,7 @@ pub(super) fn exists(keyspace: &mut Keyspace, key: KeyRef<'_>, now: Now) -> bool
     exists
 }
 
-/// Lets a keyspace note what eviction needs.
+/// Configures the access tracking that the eviction policy needs.
 pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings) {
     keyspace.set_policy(settings.server.maxmemory_policy);
     keyspace.set_lfu_rates(
@@ -187,8 +187,7 @@ pub(crate) fn track_access(keyspace: &mut Keyspace, settings: &Settings) {
     keyspace.set_eviction_samples(settings.memory.maxmemory_samples);
 }
 
-/// The key that an effect concerns, or `None` if it concerns whole databases. The result is meaningless for a change of
-/// libraries.
+/// The key that an effect changes, or `None` if it changes whole databases. The result is meaningless for a `FUNCTION` effect.
 pub(crate) fn key_of(effect: Args<'_>) -> Option<&[u8]> {
     if effect.at(0) == b"FUNCTION" {
         return effect.get(1);

@@ -1,18 +1,19 @@
-//! Chooses whether effects state values or name the keys that those come from. That depends on who reads the effects.
+//! Chooses whether a logged effect contains the resulting value or only names its source keys. That depends on the
+//! consumers of the effects.
 
 use super::{Store, Stores};
 use crate::base::Env;
 use kevy_config::internal::Settings;
 use kevy_engine::keyspace::RenameByName;
 
-/// Who reads a store's effects, besides the log and a Redis.
+/// The consumers of a store's effects, other than the log and Redis replicas.
 #[derive(Debug, Default)]
 pub(super) struct EffectForms {
-    /// Followers of scopes, which select effects key by key.
+    /// Whether scopes are configured. Their followers filter effects by key, so they may lack a source key.
     has_scopes: bool,
-    /// Replicas may connect at any time.
+    /// Whether replication is enabled, so that a replica may connect at any time.
     replicates: bool,
-    /// A replica of an earlier release, or a reader of one shard's view.
+    /// Whether a consumer needs full values: a replica of an earlier release, or one that reads a single shard's stream.
     needs_values: bool,
 }
 
@@ -37,7 +38,7 @@ impl Stores {
 }
 
 impl Store {
-    /// Says whether a replica cannot apply effects that compute a key from others.
+    /// Sets whether effects must contain full values, because some replica cannot compute a key from other keys.
     pub(crate) fn set_needs_values(&mut self, needs_values: bool) {
         self.forms.needs_values = needs_values;
         self.choose_effect_forms();
@@ -52,7 +53,7 @@ impl Store {
         } else {
             RenameByName::WithinPartition
         });
-        // A Redis may not know the request, or compute another result.
+        // A Redis replica may not know the command, or may compute a different result.
         let needs_values = forms.has_scopes || forms.needs_values || self.tap.is_some();
         self.keyspace.allow_derived_effects(!needs_values);
     }

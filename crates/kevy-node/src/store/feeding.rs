@@ -1,4 +1,4 @@
-//! On a member with scopes each commit notes the scopes that it changes, so that the log can number their records.
+//! Records which scopes each commit changes, so that the log can assign per-scope sequence numbers.
 
 use super::Stores;
 use kevy_member::group::{Changed, Feeds};
@@ -31,7 +31,8 @@ impl Stores {
         self.shared.feeds.as_ref()
     }
 
-    /// Finds the scopes of what is staged in the latched stores, which commit next. If it `is_awaited`, its replies wait for the followers.
+    /// Records and returns the scopes that the staged effects of the latched stores change. Call it just before
+    /// committing. With `is_awaited`, replies wait for the followers of those scopes.
     pub(crate) fn note_changed_scopes(&mut self, is_awaited: bool) -> ScopeSet {
         let Some(feeds) = &self.shared.feeds else {
             return ScopeSet::default();
@@ -53,7 +54,7 @@ impl Stores {
         ScopeSet(all.folded())
     }
 
-    /// What is staged in a latched store was logged without the lanes, as another member's record.
+    /// Clears a latched store's staged effects without committing them, because they came from another member and are logged already.
     pub(crate) fn drop_logged(&mut self, id: ShardId) {
         if self.get(id).tap.is_some() {
             self.tap_staged(id);

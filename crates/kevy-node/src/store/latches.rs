@@ -1,9 +1,9 @@
 //! The stores of the process, and the latches that one shard holds on them.
 //!
-//! One rule excludes deadlock: only the holder of the process-wide *permit* may wait while it holds a latch. Every other
-//! holder is running. No latch is held across a turn.
+//! One rule prevents deadlock: only the holder of a process-wide lock, the *permit*, may wait while it holds a latch.
+//! Every other latch holder keeps running. No latch is held across event-loop iterations.
 //!
-//! The holder of the permit keeps its latches from one unit to the next, so a pipeline pays for them once.
+//! The holder of the permit keeps its latches from one command to the next, so a pipeline acquires them only once.
 
 use super::Stores;
 use super::data::{Replacement, Store};
@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU8, AtomicU32};
 use std::time::Duration;
 
-/// How often a taken latch is looked at before the attempt fails: a few microseconds, longer than most commands hold it.
+/// How many times to spin on a held latch before giving up: a few microseconds, longer than most commands hold it.
 pub(super) const SPINS: u32 = 128;
-/// How long one wait lasts. Between two the caller looks for a slow script.
+/// The timeout of one blocking wait for a lock. Between waits, the caller checks whether a slow script is running.
 pub(super) const WAIT: Duration = Duration::from_millis(5);
 
 /// The count at which a store is stalled: two crons have seen the same latch holder, or a wait for the latch has timed out.
@@ -34,7 +34,7 @@ pub(super) struct Table {
     by_shard: Box<[Arc<Mutex<Store>>]>,
     /// For each store: how many checks have seen the current holder of its latch, up to [`STALLED`].
     stalled: Box<[AtomicU8]>,
-    /// For each store: how many of its queued parts and running units may take long.
+    /// For each store: the number of queued or running jobs that may hold its latch for a long time.
     long_work: Box<[CachePadded<AtomicU32>]>,
 }
 
@@ -42,9 +42,9 @@ pub(super) struct Table {
 #[derive(Default)]
 pub(super) struct Latch {
     pub(super) guard: Option<ArcMutexGuard<RawMutex, Store>>,
-    /// The running unit uses the store.
+    /// Whether the running command, transaction or script uses the store.
     is_used: bool,
-    /// The hold counts as long work until it ends.
+    /// Whether this hold is counted in `Table::long_work` until the latch is released.
     is_long: bool,
 }
 
@@ -72,7 +72,7 @@ impl Table {
 }
 
 impl Stores {
-    /// The stores of the running unit, in the order in which it came to them.
+    /// The stores that the running command, transaction or script uses, in order of first use.
     #[inline]
     pub(crate) fn held(&self) -> &[ShardId] {
         &self.held
@@ -92,7 +92,7 @@ impl Stores {
         self.is_exclusive || self.holds(id)
     }
 
-    /// Whether this shard has the permit and every latch, and no part is queued.
+    /// Whether this shard has exclusive access: it holds the permit and every latch, and no store has queued batch work.
     #[inline]
     pub(crate) fn is_exclusive(&self) -> bool {
         self.is_exclusive
@@ -104,7 +104,8 @@ impl Stores {
         self.is_exclusive = true;
     }
 
-    /// Lets a part use one of the latched stores as a unit of its own. Returns those for [`Stores::widen_to`].
+    /// Restricts the stores in use to `id`, so that batch work queued for it can run separately. All latches stay held.
+    /// Returns the previous set for [`Stores::widen_to`].
     pub(crate) fn narrow_to(&mut self, id: ShardId) -> SmallVec<[ShardId; 8]> {
         assert!(self.holds(id) && !self.is_exclusive);
         let held: SmallVec<_> = self.held.drain(..).collect();
@@ -125,13 +126,13 @@ impl Stores {
         self.held.push(id);
     }
 
-    /// A store of the running unit. An exclusive unit may ask for any.
+    /// Returns a store that the caller has latched. With exclusive access, any store may be requested.
     #[inline]
     pub(crate) fn get(&mut self, id: ShardId) -> &mut Store {
         self.with_effects(id).0
     }
 
-    /// A store that is latched already, to look at.
+    /// Returns an already latched store for reading.
     #[inline]
     pub(crate) fn latched(&self, id: ShardId) -> &Store {
         self.latches[id.index()]
@@ -167,7 +168,7 @@ impl Stores {
         self.mark_used(id);
     }
 
-    /// Looks at a store, under a latch of its own if none is held; `None` before the shard has joined the process.
+    /// Calls `look` on a store, latching it for the call if necessary. Returns `None` before the shard has received the shared state.
     pub(crate) fn inspect<R>(&self, id: ShardId, look: impl FnOnce(&Store) -> R) -> Option<R> {
         if let Some(store) = &self.latches.get(id.index())?.guard {
             return Some(look(store));
@@ -182,7 +183,7 @@ impl Stores {
             .all(|id| self.inspect(ShardId(id), |store| store.keyspace.is_empty()) == Some(true))
     }
 
-    /// Frees the keys that were loaded beside those of every store. All stores are latched.
+    /// Frees every store's replacement keyspace that was loaded for `why`. All stores must be latched.
     pub(crate) fn drop_replacements(&mut self, env: &Env, why: Replacement) {
         for id in env.all_shards() {
             if let Some(keyspace) = self.get(id).replacement(why).take() {
@@ -191,7 +192,7 @@ impl Stores {
         }
     }
 
-    /// Latches a store unless another shard holds it. It may have queued parts.
+    /// Latches a store unless another shard holds it. Batch work that is queued for the store is not run.
     #[inline]
     pub(crate) fn try_latch(&mut self, id: ShardId) -> bool {
         self.latch_with(id, spin)
@@ -207,7 +208,8 @@ impl Stores {
         is_latched
     }
 
-    /// Once a cron: looks for a slow command on the next store, even if nobody waits for its latch.
+    /// Checks whether a slow command holds the next shard's store. Each cron calls this, to detect stalls even if no
+    /// shard waits for the latch.
     pub(crate) fn watch_neighbour(&self) {
         let table = &self.shared.table;
         let next = (self.own.index() + 1) % table.by_shard.len();
@@ -223,7 +225,7 @@ impl Stores {
         table.stalled[id.index()].load(Relaxed) == STALLED && table.by_shard[id.index()].is_locked()
     }
 
-    /// Whether a part that is queued for the store now may have to wait long. Only a hint.
+    /// Whether work queued for the store now may have to wait a long time. Only a hint.
     pub(crate) fn has_long_work(&self, id: ShardId) -> bool {
         self.shared.table.long_work[id.index()].load(SeqCst) > 0 || self.is_stalled(id)
     }
@@ -237,7 +239,7 @@ impl Stores {
         assert!(before > 0, "the work was counted");
     }
 
-    /// Counts the running unit as long work on each of its stores, until their latches are released.
+    /// Marks each store in use as busy with long-running work, until its latch is released.
     pub(crate) fn hold_for_long(&mut self) {
         for id in &self.held {
             if !std::mem::replace(&mut self.latches[id.index()].is_long, true) {
@@ -258,7 +260,7 @@ impl Stores {
             if latch.guard.is_none() {
                 return false;
             }
-            // The only shard of a process keeps its guard for good, and so pays for no atomic operation.
+            // With a single shard the guard is never released, which avoids the atomic operations.
             if self.shared.table.len() > 1 {
                 self.locked.push(id);
                 *self.counts[Sharing::ForeignLatches as usize].get_mut() +=
@@ -294,7 +296,7 @@ impl Stores {
         }
     }
 
-    /// Ends a unit's use of its stores. Without the permit that releases their latches.
+    /// Marks all stores as unused, and releases their latches unless this shard holds the permit.
     #[inline]
     pub(crate) fn release_stores(&mut self) {
         if !self.held.is_empty() {

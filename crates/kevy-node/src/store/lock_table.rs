@@ -1,4 +1,4 @@
-//! A queue of claims on one store, for changes that take several turns. Commands do not use it.
+//! A queue of lock requests (claims) on one store, for changes that span event-loop iterations. Ordinary commands do not use it.
 //!
 //! A claim names keys (by fingerprint) or the whole store, shared or exclusive. Claims are queued in the order of their arrival;
 //! a claim is *held* once no earlier claim, held or waiting, is in conflict with it. Hence no claim starves.
@@ -6,7 +6,7 @@
 use hashbrown::HashMap;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What a transaction, or a single request, needs to itself on one shard.
+/// The locks that a transaction or a single request needs on one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// These keys (by their fingerprints).
@@ -15,7 +15,7 @@ pub enum Claim {
     Whole(Access),
 }
 
-/// How a claim uses what it names.
+/// The lock mode of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// A read, which is compatible with other reads.
@@ -92,7 +92,7 @@ impl LockTable {
         self.narrow(ticket, &[], granted);
     }
 
-    /// Lets go of all of a held claim but `kept`, keys that it has exclusively; otherwise as [`LockTable::release`].
+    /// Releases a held claim except for the keys in `kept`, which it must hold exclusively. Otherwise like [`LockTable::release`].
     pub fn narrow(&mut self, ticket: Ticket, kept: &[u64], granted: &mut Vec<Ticket>) {
         let Some(released) = self.claims.remove(&ticket) else {
             return;
@@ -125,7 +125,7 @@ impl LockTable {
         }
     }
 
-    /// Whether `ticket` holds `key` to itself.
+    /// Whether `ticket` holds `key` exclusively.
     pub fn is_exclusive(&self, ticket: Ticket, key: u64) -> bool {
         self.claims
             .get(&ticket)
@@ -135,7 +135,7 @@ impl LockTable {
             })
     }
 
-    /// Puts a claim that had the whole shard in its place among those on one key.
+    /// Inserts a former whole-shard claim into one key's queue, in arrival order.
     fn enter_queue(&mut self, key: u64, ticket: Ticket) {
         let queue = self.queues.entry(key).or_default();
         let place = queue.partition_point(|(other, _)| *other < ticket);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_that_is_narrowed_keeps_its_place() {
+    fn a_claim_narrowed_to_fewer_keys_keeps_its_queue_position() {
         for whole in [false, true] {
             let mut table = LockTable::new();
             let claim = if whole {

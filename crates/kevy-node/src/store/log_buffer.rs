@@ -1,12 +1,12 @@
-//! What a unit has changed in a store, until it commits; and how far the store's commits have come.
+//! A store's uncommitted effects, and the epoch of its latest client-visible commit.
 
 use kevy_engine::keyspace::is_hidden_piece;
 use kevy_log::epochs::Records;
 
-/// A store's side of the log.
+/// The per-store state for logging.
 #[derive(Debug, Default)]
 pub(crate) struct LogBuffer {
-    /// The effects of the running unit.
+    /// The uncommitted effects of the running command, transaction or script.
     pub(crate) staged: Records,
     /// The epoch of the last commit that a client could see. Replies wait for it.
     shown: u64,
@@ -28,13 +28,13 @@ impl LogBuffer {
         self.shown
     }
 
-    /// The store has changed in `epoch`.
+    /// Records a client-visible change of the store in `epoch`.
     #[inline]
     pub(crate) fn show(&mut self, epoch: u64) {
         self.shown = self.shown.max(epoch);
     }
 
-    /// The commits behind `shown` have changed nothing that a client can see, so they hold up no reader.
+    /// Resets the last visible epoch to `shown`. Later commits changed nothing that clients can see, so reads need not wait for them.
     pub(crate) fn hide_behind(&mut self, shown: u64) {
         self.shown = shown;
     }

@@ -69,17 +69,17 @@ pub(crate) struct Stores {
     is_exclusive: bool,
     /// Held while this shard shares the permit.
     share: Option<ArcMutexGuard<RawMutex, CachePadded<()>>>,
-    /// Counters, indexed by [`Sharing`].
+    /// Counts of accesses to state shared between shards, indexed by [`Sharing`].
     counts: [Cell<u64>; Sharing::FIELDS.len()],
     /// Effects of the running command.
     effects: Effects,
-    /// What this shard and the others have published about refusals.
+    /// The restrictions on reads and writes that this shard and the others have published.
     admission: AdmissionView,
     claims: Claims,
     committing: Committing,
-    /// How far eviction had come in all stores at the last cron.
+    /// The summed eviction progress of all stores at the last cron.
     evicted_before: u64,
-    /// When this shard is to take the next cut for replicas of Redis, if it is its turn.
+    /// When this shard must next move all stores' commits to the stream for Redis replicas. `None` if it is not responsible for that.
     redis_cut_at: Option<Instant>,
     reclaimer: Option<Box<dyn Reclaimer>>,
 }
@@ -113,7 +113,7 @@ impl Stores {
         self.shared = shared;
     }
 
-    /// Whether the shard has got what all shards share.
+    /// Whether [`Stores::join`] has provided the state that all shards share.
     #[inline]
     pub(crate) fn has_joined(&self) -> bool {
         !self.latches.is_empty()
@@ -129,7 +129,7 @@ impl Stores {
         self.counts[access as usize].update(|count| count + 1);
     }
 
-    /// What was counted since the last call, by [`Sharing`].
+    /// Returns and resets the counters, in the order of [`Sharing`].
     pub(crate) fn take_counts(&self) -> impl Iterator<Item = u64> {
         self.counts.iter().map(Cell::take)
     }
@@ -149,7 +149,7 @@ impl Stores {
         &self.shared.watermark
     }
 
-    /// Takes this shard's new reading of the wall clock, and the one before.
+    /// Updates the shared expiry clock from this shard's previous and new wall-clock readings.
     pub(crate) fn note_time(&self, before: UnixMillis, now: UnixMillis) {
         self.shared.clock.note(before, now);
     }

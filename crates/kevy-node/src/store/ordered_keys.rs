@@ -1,4 +1,5 @@
-//! A counting Bloom filter of the keys whose waiters only the holder of the permit may serve. Batches do not write to them.
+//! A counting Bloom filter of the keys with *ordered* waiters: blocked clients that may be served only under the
+//! process-wide permit. Batches do not write to these keys.
 
 use foldhash::quality::FixedState;
 use kevy_proto::ids::{ConnectionId, ShardId};
@@ -10,15 +11,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 /// The size of the Bloom filter. Each key maps to two counters.
 const COUNTERS: usize = 4096;
 
-/// Counts ordered waiters by slot. Counts rise only under the permit, so its holder misses none.
+/// Counts the keys of ordered waiters by hash. Counts rise only under the permit, so its holder misses no waiter.
 #[derive(Debug)]
 pub(crate) struct OrderedKeys {
     total: AtomicUsize,
     counters: Box<[AtomicU32]>,
-    /// A key for which a pop waits has got another type. The pop must then look at all of its keys, which may fail it.
+    /// Whether a key that a blocking pop awaits now has the wrong type. The pop must then check all of its keys, and
+    /// may fail with `WRONGTYPE`.
     has_wrong_type: AtomicBool,
-    /// For each store: connections that were served without it, and may still be queued there. Its
-    /// owner takes them in each cron.
+    /// For each store: blocked connections that were served from another store and may still be queued in this one. The
+    /// store's shard removes them in each cron.
     served: Box<[Mutex<Vec<ConnectionId>>]>,
 }
 

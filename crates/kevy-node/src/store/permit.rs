@@ -1,4 +1,4 @@
-//! The permit, which one shard holds alone or many *share*.
+//! The permit: a process-wide lock that one shard holds exclusively or many shards *share*.
 //!
 //! Submitting a batch and publishing a message must only exclude the holder, not each other. A shard shares the permit by locking a
 //! mutex of its own and finding the permit free, so sharers write to no common cache line. The holder waits for the sharers that it
@@ -33,7 +33,7 @@ impl Permit {
 }
 
 impl Stores {
-    /// Takes the permit unless another shard keeps it.
+    /// Takes the permit unless another shard holds it.
     #[inline]
     pub(crate) fn try_permit(&mut self) -> bool {
         self.has_permit() || {
@@ -53,7 +53,7 @@ impl Stores {
         }
     }
 
-    /// Returns whether this shard has got the permit.
+    /// If this shard has locked the permit, waits until no other shard shares it. Returns whether this shard holds the permit.
     fn await_sharers(&self) -> bool {
         if self.has_permit() {
             self.count(Sharing::PermitLocks);
@@ -73,7 +73,7 @@ impl Stores {
         self.has_permit()
     }
 
-    /// Shares the permit until the stores are next released, unless another shard keeps it.
+    /// Takes the permit in shared mode until the stores are next released. Returns false if another shard holds it exclusively.
     pub(crate) fn try_share_permit(&mut self) -> bool {
         assert!(self.held.is_empty() && self.share.is_none());
         let permit = &self.shared.permit;
@@ -87,7 +87,7 @@ impl Stores {
         self.share.is_some()
     }
 
-    /// Goes from holding the permit to sharing it. Otherwise those who had to wait for it would make the next ones wait.
+    /// Downgrades the permit from exclusive to shared. Otherwise each shard that had to wait for it would in turn block the next one.
     pub(crate) fn downgrade_permit(&mut self) {
         assert!(self.has_permit());
         let share = self.shared.permit.shares[self.own.index()].lock_arc();

@@ -1,6 +1,7 @@
-//! What the stores hold under `maxmemory`, and which of them should evict next (decision 0026).
+//! Tracks the stores' memory use under `maxmemory`, and chooses the store that should evict next (decision 0026).
 //!
-//! Each store publishes the scores of its last sample. It may evict while its victims are about as good as those of every other.
+//! Each store publishes the scores of its last sample of keys. It may evict while its candidates are about as good as
+//! those of every other store.
 
 use super::Stores;
 use super::data::Store;
@@ -17,8 +18,8 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 const UNKNOWN: i64 = i64::MAX;
 /// The progress of a store that has evicted as many keys as it holds.
 const TURNOVER: u64 = 1 << 24;
-/// How far a store's eviction progress may lead another's when their scores are equal. A store catches up by at most
-/// four times this.
+/// How far a store's eviction progress may lead another's when their scores are equal. A lagging store has to make up
+/// at most four times this amount.
 const LEAD: u64 = TURNOVER / 64;
 /// A store that has grown by this fraction may have better victims than its published scores say.
 const GROWTH_PART: usize = 32;
@@ -36,8 +37,7 @@ pub(super) struct Ranking {
 #[derive(Debug, Default)]
 struct Published {
     foreign_bytes: AtomicUsize,
-    /// The part of the followed keys' bytes that this member may have to take over, as of the last
-    /// cron.
+    /// The bytes of replicated keys whose writer this member may become in a failover, as of the last cron.
     standby_bytes: AtomicUsize,
     keys: AtomicUsize,
     cut: AtomicI64,
@@ -48,9 +48,9 @@ struct Published {
 /// A store's published eviction scores.
 #[derive(Clone, Copy, Debug)]
 struct Rank {
-    /// How many of its keys may be evicted.
+    /// The number of evictable keys.
     keys: usize,
-    /// As in [`Victims`].
+    /// `cut` is the score of the last sampled victim. `bar` is the score that another store's victims must reach; see [`Victims`].
     cut: i64,
     bar: i64,
     /// The store's evictions so far, relative to its number of keys.
@@ -67,7 +67,7 @@ impl Rank {
     }
 }
 
-/// How much more than it uses a store reports, so that most writes leave the shared counter alone. Small limits are counted exactly.
+/// The margin by which a store over-reports its memory, so that most writes need not update the shared counter. It is 0 for small limits.
 pub(super) fn credit_bytes(limit_bytes: u64, stores: u16) -> usize {
     const LIMIT_PART: u64 = 8192;
     match limit_bytes / LIMIT_PART / u64::from(stores.max(1)) {
@@ -131,12 +131,12 @@ impl Ranking {
 }
 
 impl Stores {
-    /// Counts the followed keys of the own store that a take-over would put under `maxmemory`.
+    /// Publishes the size of the replicated keys in store `id` that would count towards `maxmemory` if this member became their writer.
     pub(crate) fn count_standby_bytes(&mut self, id: ShardId, router: &Router) {
         let (own, keyspace) = (router.membership().own().id, &mut self.get(id).keyspace);
         let rows = router.table().iter().map(|(_, row)| row);
         let named = rows.filter(|row| row.writer == own || row.fallback == Some(own));
-        // Every server may become the primary of the keys under no scope.
+        // The empty prefix stands for the keys outside all scopes. Any server may become their primary.
         let prefixes = named.map(|row| row.prefix.as_bytes()).chain([&b""[..]]);
         let bytes = prefixes
             .map(|prefix| keyspace.foreign_bytes_under(prefix))
@@ -158,7 +158,7 @@ impl Stores {
         self.shared.ranking.own_bytes.load(Relaxed) as u64
     }
 
-    /// As `own_bytes`, with what a latched store has not reported yet.
+    /// Like `own_bytes`, but includes the unreported changes of the latched store `id`.
     #[inline]
     pub(crate) fn own_bytes_with(&self, id: ShardId) -> u64 {
         let store = self.latched(id);
@@ -169,7 +169,7 @@ impl Stores {
         (self.own_bytes() + counted as u64).saturating_sub(store.reported_bytes as u64)
     }
 
-    /// Memory of the keys of scopes that it follows, while `maxmemory` is set.
+    /// Memory of the keys that this node replicates from other scope writers, while `maxmemory` is set.
     pub(crate) fn foreign_bytes(&self) -> u64 {
         let all = self.shared.ranking.by_store.iter();
         all.map(|store| store.foreign_bytes.load(Relaxed) as u64)
@@ -185,7 +185,8 @@ impl Stores {
             .sum()
     }
 
-    /// Whether no other store is known to have clearly better victims, or to have evicted clearly fewer equal ones.
+    /// Whether store `id` may evict now. It may unless another store has clearly better candidates, or equally good
+    /// ones and clearly fewer evictions.
     pub(crate) fn may_evict_from(&self, id: ShardId) -> bool {
         let (ranking, own) = (&self.shared.ranking, self.shared.ranking.rank(id));
         own.keys > 0
@@ -235,7 +236,8 @@ impl Stores {
         self.report(id);
     }
 
-    /// Once a cron, with this shard's store latched: keeps its scores fresh while any store evicts, and voids them otherwise.
+    /// Resamples the eviction scores of this shard's latched store if any store has evicted since the last cron.
+    /// Otherwise marks them as outdated.
     pub(crate) fn refresh_rank(&mut self, now: Now) {
         let all = self.shared.ranking.by_store.iter();
         let evicted = all.fold(0, |sum: u64, of| {
@@ -262,7 +264,7 @@ impl Stores {
         self.get(id).keyspace.set_age(age);
     }
 
-    /// Lets other shards see what a latched store holds now.
+    /// Publishes a latched store's current memory use to the other shards.
     pub(crate) fn report(&mut self, id: ShardId) {
         let store = self.latches[id.index()].guard.as_mut();
         self.shared

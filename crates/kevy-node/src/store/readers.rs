@@ -1,4 +1,4 @@
-//! Who has cached which keys of a store, and who listens for prefixes.
+//! A store's `CLIENT TRACKING` table: the connections that have cached each key, and those that listen for `BCAST` prefixes.
 
 use super::split_map::SplitMap;
 use bytes::Bytes;
@@ -6,20 +6,20 @@ use kevy_proto::ids::ConnectionId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The connections that listen for one prefix. A change of a key shares them, and so costs the same for any number.
+/// The connections that listen for one prefix. A key change only clones the `Arc`, so its cost is independent of their number.
 pub(crate) type Listeners = Arc<BTreeSet<ConnectionId>>;
 
-/// What one prefix of one listener takes in the trees.
+/// The estimated memory overhead of one prefix of one listener.
 const PREFIX_BYTES: usize = 256;
 
-/// What one store knows for client-side caches.
+/// One store's state for client-side caching.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
-    /// `tracking-table-max-keys` bounds the keys. Connections that are gone stay until the key changes.
+    /// The readers of each key, for up to `tracking-table-max-keys` keys. Closed connections stay listed until the key changes.
     readers: SplitMap<Readers>,
-    /// What the keys and their readers take outside of the table.
+    /// The heap memory of the keys and reader sets, excluding the table itself.
     reader_bytes: usize,
-    /// Readers of all keys together.
+    /// The total number of readers over all keys.
     items: usize,
     /// The listeners of each prefix. Every store has the same ones.
     listeners: BTreeMap<Bytes, Listeners>,
@@ -28,7 +28,7 @@ pub(crate) struct TrackingTable {
     prefixes_of: BTreeMap<ConnectionId, Vec<Bytes>>,
 }
 
-/// The connections that have cached one key. Mostly it is one, which takes no allocation.
+/// The connections that have cached one key. The common case of a single connection needs no allocation.
 #[derive(Debug)]
 enum Readers {
     One(ConnectionId),
@@ -62,7 +62,7 @@ impl Readers {
     }
 }
 
-/// About what the allocation of a key costs.
+/// Estimates the allocation size of a key.
 fn key_bytes(key: &[u8]) -> usize {
     key.len().next_multiple_of(8)
 }
@@ -85,7 +85,7 @@ impl TrackingTable {
         self.listeners.len()
     }
 
-    /// What it takes on the heap, by estimate.
+    /// Estimates the table's heap memory.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         // An empty table is small, or about to be freed. It must not keep a server without keys above `maxmemory`.
@@ -128,7 +128,7 @@ impl TrackingTable {
         (self.items, self.reader_bytes) = (0, 0);
     }
 
-    /// A key to give up, if there are more than `limit`.
+    /// Picks a key to invalidate if more than `limit` keys are tracked.
     pub(crate) fn victim_above(&mut self, limit: usize) -> Option<Vec<u8>> {
         (self.keys() > limit).then(|| self.readers.any_key().map(<[u8]>::to_vec))?
     }

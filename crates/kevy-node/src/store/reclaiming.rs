@@ -1,4 +1,4 @@
-//! Large values that were removed go to the host, which frees them beside the shard's turns.
+//! Lazy freeing: large removed values are passed to the host, which frees them outside the shard's event loop.
 
 use super::Stores;
 use kevy_engine::Keyspace;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-/// What a host does with memory that a shard no longer needs. Without one the shard frees everything at once.
+/// The host's interface for freeing memory that a shard no longer needs. Without a reclaimer, the shard frees everything synchronously.
 pub trait Reclaimer {
     /// Drops `garbage`, on another thread if it can.
     fn free(&self, garbage: Garbage);
 
-    /// Lets the allocator take back what other threads have freed of this shard's memory.
+    /// Lets the allocator reclaim the blocks of this shard that other threads have freed.
     fn collect(&self);
 
     /// Returns all unused memory to the system, now (`MEMORY PURGE`).
@@ -22,19 +22,19 @@ pub trait Reclaimer {
     #[doc(hidden)]
     fn discard(&self, _buffer: &mut [u8]) {}
 
-    /// The resident memory of the process without its code, as it was a moment ago.
+    /// A recent reading of the process's resident memory, excluding code.
     fn resident_bytes(&self) -> u64;
 
-    /// Whether so much is free on the allocator's page at the address of these bytes that they should move. The slice may be empty.
+    /// Whether these bytes lie on a sparsely used allocator page, so that defragmentation should move them. The slice may be empty.
     fn is_on_sparse_page(&self, _bytes: &[u8]) -> bool {
         false
     }
 
-    /// Takes `maxmemory`, several times a second.
+    /// Receives the current `maxmemory`. Called several times a second.
     fn note_limit(&self, _limit_bytes: u64) {}
 
-    /// Keeps new memory in small pages for a moment. Each step of a snapshot or of a large value's copy calls it: clearing a huge
-    /// page for each of their buffers would stall the shard, for milliseconds in a virtual machine.
+    /// Briefly disables huge pages for new memory. Each step of a snapshot or of a large value's copy calls this:
+    /// zeroing a huge page for each of their buffers would stall the shard, for milliseconds in a virtual machine.
     fn suspend_huge_pages(&self) {}
 }
 
@@ -58,7 +58,7 @@ impl Drop for Receipt {
     }
 }
 
-/// The values that the shards of a process have handed to their hosts.
+/// Process-wide counters of the values that were handed over for lazy freeing.
 #[derive(Debug, Default)]
 pub(crate) struct LazyFree {
     pending: AtomicU64,
@@ -90,7 +90,7 @@ impl Stores {
         self.reclaimer.as_deref()
     }
 
-    /// Takes a step of compaction in this shard's store, which is latched. Says whether more follow.
+    /// Runs one defragmentation step in this shard's latched store. Returns whether more steps remain.
     pub(crate) fn compact(&mut self, pass: &mut keyspace::Compaction) -> bool {
         let (Some(reclaimer), Some(store)) =
             (&self.reclaimer, &mut self.latches[self.own.index()].guard)
@@ -100,7 +100,7 @@ impl Stores {
         let has_more =
             (store.keyspace).continue_compaction(pass, &|bytes| reclaimer.is_on_sparse_page(bytes));
         if pass.step_counts().0 > 0 {
-            // The next step must not get the blocks that this one has freed.
+            // The next step must not reuse the blocks that this step has freed.
             reclaimer.collect();
         }
         has_more
@@ -126,7 +126,7 @@ impl Stores {
         &self.shared.lazy_free
     }
 
-    /// Frees a keyspace that is not, or no longer, a store's.
+    /// Lazily frees a keyspace that belongs to no store.
     pub(crate) fn free_keyspace(&self, mut keyspace: Keyspace) {
         keyspace.want_garbage(true);
         keyspace.clear();
@@ -134,7 +134,7 @@ impl Stores {
     }
 }
 
-/// Gives the garbage of `keyspace` to the host.
+/// Passes the removed values of `keyspace` to the reclaimer, or frees them at once if there is none.
 #[cold]
 pub(super) fn hand_over(
     keyspace: &mut Keyspace,

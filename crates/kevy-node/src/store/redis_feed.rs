@@ -1,5 +1,5 @@
-//! While a Redis or a Valkey follows this server, each store also keeps its commits as commands. A cut joins those of all stores
-//! into one transaction of the [`Feed`] (decision 0027).
+//! While this server has Redis or Valkey replicas, each store also buffers its commits as commands. A *cut* collects
+//! the buffers of all stores at one consistent point, into one transaction of the [`Feed`] (decision 0027).
 
 use super::{Store, Stores};
 use crate::base::{Env, Mutation};
@@ -18,16 +18,16 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-/// How much a store, or the publishers, may add between two cuts. A slow script puts those off.
+/// The most bytes of one store's commands, or of published messages, that may wait to enter the stream. They pile up during a slow script.
 const UNCUT_BYTES: usize = 2 << 30;
 const TOO_MUCH: &str = "more than 2 GiB were written at once";
 
-/// The feed of the process, while there is one.
+/// The process-wide replication stream for Redis replicas.
 #[derive(Debug, Default)]
 pub(crate) struct RedisFeed {
     /// Incremented whenever the feed opens or closes, so it is odd while the feed is open.
     generation: AtomicU64,
-    /// Something was written behind the last cut. The shard that sets this takes the next one.
+    /// Whether some writes are not in the stream yet. The shard that sets this flag must collect them from all stores.
     has_news: AtomicBool,
     open: Mutex<Option<OpenFeed>>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct OpenFeed {
     pacer: Pacer,
 }
 
-/// One store's commits since the last cut.
+/// One store's commits that have not been moved to the stream for Redis replicas yet.
 #[derive(Debug)]
 pub(super) struct Tap {
     generation: u64,
@@ -63,7 +63,7 @@ impl RedisFeed {
         self.generation() % 2 == 1
     }
 
-    /// The feed, if it is still that of `generation`.
+    /// Locks the feed. Returns `None` if it has been closed or reopened since `generation`.
     pub(crate) fn lock(&self, generation: u64) -> Option<MappedMutexGuard<'_, OpenFeed>> {
         let guard = self.open.lock();
         MutexGuard::try_map(guard, |open| {
@@ -96,7 +96,7 @@ impl RedisFeed {
             .unwrap_or_default()
     }
 
-    /// Lets the feed send and forget what is due, and ends it once no replica could go on with it.
+    /// Runs the feed's timers, and closes the feed once no replica could resume from it.
     pub(crate) fn handle_time(&self, env: &mut Env) {
         self.close_if("no replica could continue it", |open| {
             if open
@@ -109,7 +109,7 @@ impl RedisFeed {
         });
     }
 
-    /// Whether this is the first write behind the last cut.
+    /// Flags that writes wait to enter the stream. Returns true only for the caller that set the flag.
     fn note_news(&self) -> bool {
         !self.has_news.load(Relaxed) && !self.has_news.swap(true, SeqCst)
     }
@@ -160,8 +160,8 @@ impl Tap {
         }
     }
 
-    /// A replica of Redis skips the fields of an `HPERSIST` that have expired by its own clock, so one that lags would lose them.
-    /// It does postpone their deadlines.
+    /// Sends an `HPEXPIREAT` with the latest possible time before an `HPERSIST`. A Redis replica ignores `HPERSIST` for fields that have
+    /// expired by its own clock, so a lagging one would lose them. It does apply `HPEXPIREAT` to such fields.
     #[cold]
     fn take_persisted(&mut self, database: u32, command: Args<'_>) {
         let latest = LATEST_DEADLINE_MS.to_string();
@@ -171,7 +171,7 @@ impl Tap {
         self.segment.push(database, command);
     }
 
-    /// The replica may not know the version of the payload, so it gets the commands that build the value.
+    /// Translates a `RESTORE` into the commands that build the value, because the replica may not support the payload's RDB version.
     #[cold]
     fn take_restored(&mut self, effect: Args<'_>) {
         let (mut scratch, mut effects) = (Keyspace::new(0), Effects::on());
@@ -205,8 +205,8 @@ impl Stores {
         &self.shared.redis_feed
     }
 
-    /// Makes the feed end at the present state, and opens one if there is none. Returns its generation. All stores are latched, and have
-    /// nothing staged or queued.
+    /// Brings the feed up to date with all stores, or opens one if there is none. Returns its generation. All stores
+    /// must be latched, with nothing staged or queued.
     pub(crate) fn open_redis_feed(
         &mut self,
         env: &mut Env,
@@ -275,7 +275,7 @@ impl Stores {
         }
     }
 
-    /// Passes a `PUBLISH` or an `SPUBLISH` on.
+    /// Forwards a `PUBLISH` or an `SPUBLISH` to the Redis replicas.
     #[inline]
     pub(crate) fn publish_to_redis(&mut self, request: Args<'_>) {
         let Some(mut open) = self.shared.redis_feed.lock_current() else {
@@ -291,7 +291,7 @@ impl Stores {
         self.note_redis_news();
     }
 
-    /// When this shard has to take a cut for the feed.
+    /// When this shard must next move all stores' buffered commits to the stream for Redis replicas.
     #[inline]
     pub(crate) fn redis_cut_deadline(&self) -> Option<Instant> {
         self.redis_cut_at
@@ -301,7 +301,8 @@ impl Stores {
         self.redis_cut_at = self.redis_cut_at.map(|_| until);
     }
 
-    /// Begins a cut under the permit, unless the feed is closed. [`Stores::cut_for_redis`] must follow in every store.
+    /// Starts collecting all stores' buffered commits into the feed. Returns false if the feed is closed. The caller
+    /// must hold the permit, and then call [`Stores::cut_for_redis`] for every store.
     pub(crate) fn begin_redis_cut(&mut self, env: &Env) -> bool {
         self.redis_cut_at = None;
         let Some(mut open) = self.shared.redis_feed.lock_current() else {
@@ -320,7 +321,7 @@ impl Stores {
         let (commit, Some(tap)) = (store.log.shown(), &mut store.tap) else {
             return;
         };
-        // The mutant's cut of one store lies before its last commits.
+        // Injected bug for the simulator: store 1 sometimes withholds its latest commits from this cut.
         let is_late = id.0 == 1 && env.is_mutant(Mutation::UnevenCut) && env.rng().below(2) == 0;
         let (generation, segment) = (
             tap.generation,

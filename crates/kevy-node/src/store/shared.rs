@@ -1,4 +1,4 @@
-//! What all shards know of all stores.
+//! The store state that all shards share.
 
 use super::admission::{Admission, Admissions};
 use super::data::Store;
@@ -22,10 +22,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicI64, AtomicUsize};
 
-/// How many bytes may wait in a lane, or for the replicas, before no shard reads from clients.
+/// When more bytes than this wait in a store's commit buffer or for the replicas, all shards stop reading from clients.
 pub(crate) const BACKLOG_BYTES: usize = 64 * 1024 * 1024;
 
-/// The stores of a process, and what orders their commits.
+/// The stores of a process, with the locks and buffers that order their commits.
 #[derive(Debug)]
 pub(crate) struct SharedStores {
     pub(super) table: Table,
@@ -39,7 +39,7 @@ pub(crate) struct SharedStores {
     pub(super) lazy_free: Arc<LazyFree>,
     /// The memory that all shards account for, as of their last crons.
     pub(super) held_bytes: AtomicU64,
-    /// Set on a member with scopes.
+    /// The replication backlogs of the scopes, if scopes are configured.
     pub(super) feeds: Option<Arc<Feeds>>,
     pub(super) redis_feed: CachePadded<RedisFeed>,
     pub(super) watermark: Watermark,
@@ -86,7 +86,7 @@ impl SharedStores {
 pub(crate) struct Backpressure(AtomicUsize);
 
 impl Backpressure {
-    /// A queue has changed its size, in bytes.
+    /// Updates the count after a queue's size has changed from `before` to `after` bytes.
     #[inline]
     pub(crate) fn note(&self, before: usize, after: usize, limit: usize) {
         match (before > limit, after > limit) {
@@ -112,7 +112,8 @@ impl ExpiryClock {
         UnixMillis(self.0.load(SeqCst))
     }
 
-    /// Takes a shard's new reading. One that is earlier than the same shard's last means that the clock was set back.
+    /// Updates the clock from a shard's new reading. A reading earlier than that shard's previous one means that the
+    /// system clock was set back.
     pub(crate) fn note(&self, before: UnixMillis, now: UnixMillis) {
         if now < before {
             self.0.store(now.0, SeqCst);

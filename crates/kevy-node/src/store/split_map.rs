@@ -21,9 +21,9 @@ pub(super) struct SplitMap<V> {
     /// Invariant: there is at least one.
     segments: Vec<Segment<V>>,
     len: usize,
-    /// What the tables of `segments` take.
+    /// The allocated size of the hash tables in `segments`.
     table_bytes: usize,
-    /// Segments that were cleared away and are not freed yet. Each split frees one, which bounds them.
+    /// Segments removed by `clear` and not freed yet. Each split frees one, which bounds their number.
     retired: Vec<Segment<V>>,
     draws: u64,
 }
@@ -58,12 +58,13 @@ impl<V> SplitMap<V> {
         self.segments[at].get_mut(key)
     }
 
-    /// Adds a key that is not there.
+    /// Inserts a key, which must not be present yet.
     pub(super) fn insert(&mut self, key: Box<[u8]>, value: V) {
         self.put(key, value);
         self.len += 1;
         if self.len > SEGMENT_ENTRIES * self.segments.len() {
             let count = self.segments.len();
+            // Linear hashing splits the segments round-robin, not the segment that received the key.
             let split = std::mem::take(&mut self.segments[count - (1 << count.ilog2())]);
             self.segments.push(Segment::default());
             self.spread(split);
@@ -89,7 +90,7 @@ impl<V> SplitMap<V> {
             .map(|key| &key[..])
     }
 
-    /// Frees one segment, and leaves the others to [`SplitMap::shrink`].
+    /// Empties the map. Frees only one segment, and leaves the others to [`SplitMap::shrink`].
     pub(super) fn clear(&mut self) {
         self.retired.extend(self.segments.drain(1..));
         (self.segments[0], self.len, self.table_bytes) = (Segment::default(), 0, 0);
@@ -116,7 +117,7 @@ impl<V> SplitMap<V> {
         true
     }
 
-    /// Puts the entries of a segment that was taken out where they belong now.
+    /// Redistributes the entries of a removed segment over the current segments.
     fn spread(&mut self, segment: Segment<V>) {
         self.table_bytes -= segment.allocation_size();
         segment

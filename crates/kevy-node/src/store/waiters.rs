@@ -34,13 +34,13 @@ pub(crate) struct BlockedRequest {
     pub(crate) is_waiting: Mutex<bool>,
 }
 
-/// What a unit must hold to serve a waiter. A waiter that needs the permit or more is *ordered*.
+/// The locks needed to serve a blocked client. A waiter that needs the process-wide permit or more is called *ordered*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Needs {
     /// Only the one store that has all of the waiter's keys.
     Store,
-    /// The waiter pops from one of several stores. Its other keys are empty as long as it waits,
-    /// because whoever writes them has the permit too.
+    /// The process-wide permit, for a pop whose keys lie in several stores. The other stores need no latch: their keys
+    /// stay empty while the client waits, because writing them takes the permit too.
     Permit,
     AllStores,
 }
@@ -53,9 +53,9 @@ pub(crate) struct Waiters {
     queues: HashMap<DatabaseKey, Queue, FixedState>,
     by_connection: HashMap<ConnectionId, Registered, FixedState>,
     ordered_keys: Arc<OrderedKeys>,
-    /// How many keys are awaited for a consumer group, whose readers must hear that the key is gone.
+    /// The number of keys awaited by `XREADGROUP`, whose clients must be unblocked if the key is deleted.
     keys_of_consumers: usize,
-    /// The readers that claim idle entries.
+    /// The connections blocked in `XREADGROUP .. CLAIM`.
     claimers: BTreeSet<ConnectionId>,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Waiters {
 /// none of that kind can.
 #[derive(Debug, Default)]
 struct Queue {
-    /// Invariant: none is empty.
+    /// Invariant: no inner map is empty.
     by_kind: HashMap<WaiterKind, BTreeMap<u64, Arc<BlockedRequest>>, FixedState>,
     /// How many waiters have each of the [`Needs`].
     by_needs: [u32; 3],
@@ -100,7 +100,7 @@ impl Waiters {
         shrink(&mut self.by_connection);
     }
 
-    /// What it takes to serve all waiters of a key.
+    /// The locks needed to serve all waiters of a key.
     pub(crate) fn needs(&self, key: KeyRef<'_>) -> Needs {
         let counts = self
             .queues
@@ -133,7 +133,7 @@ impl Waiters {
         }
     }
 
-    /// Whether an effect on a key may be of use to a waiter.
+    /// Whether an effect on a key may unblock one of its waiters.
     pub(crate) fn awaits(&self, key: KeyRef<'_>, effect: Args<'_>) -> bool {
         self.queues
             .get(&key)
@@ -145,7 +145,8 @@ impl Waiters {
             })
     }
 
-    /// Whether a consumer of this group may be in the queue. Otherwise each read of one group would look at all the others.
+    /// Whether a consumer of `group` may be in the queue. Without this filter, each read by one group would check the
+    /// waiters of all other groups.
     fn awaits_group(&self, queue: &Queue, group: &[u8]) -> bool {
         let has_plain_reader = || {
             let words: [&[u8]; 7] = [b"XREADGROUP", b"GROUP", group, b"c", b"STREAMS", b"k", b">"];
@@ -161,7 +162,7 @@ impl Waiters {
         self.queues.keys()
     }
 
-    /// How many keys are waited for, and how many of them by somebody who must hear that the key is gone.
+    /// Returns the number of awaited keys, and how many of them have a waiter that must be unblocked if the key is deleted.
     pub(crate) fn key_counts(&self) -> (usize, usize) {
         (self.queues.len(), self.keys_of_consumers)
     }
@@ -283,7 +284,7 @@ impl Waiters {
             .collect()
     }
 
-    /// Takes the first waiter of the `suited` kinds that still has a use for what `key` holds.
+    /// Returns the oldest waiter among the `suited` kinds that the key's current value can still serve, and advances `suited` past it.
     pub(crate) fn next(
         &self,
         suited: &mut BTreeMap<u64, WaiterKind>,

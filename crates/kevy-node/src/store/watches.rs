@@ -1,4 +1,4 @@
-//! `WATCH`: who wants to know whether a key of a store was changed before its `EXEC`.
+//! `WATCH`: tracks the connections that watch a store's keys, and whether those keys change before `EXEC`.
 //!
 //! A watcher is marked as *hit* once an effect names one of its keys. `EXEC` looks at the mark under the store's latch.
 
@@ -22,7 +22,7 @@ struct WatchedKey {
     /// Whether the key existed before the running command; only kept up to date for commands that
     /// empty the key space.
     existed: bool,
-    /// The watchers that are not hit yet, each with whether the key existed when its watch began.
+    /// The watchers whose `EXEC` this key has not failed yet, each with whether the key existed when its watch began.
     /// Invariant: not empty.
     watchers: BTreeSet<(bool, ConnectionId)>,
 }
@@ -40,7 +40,7 @@ impl Watches {
         self.by_connection.is_empty()
     }
 
-    /// How many keys have a watcher that they have not hit yet.
+    /// The number of keys that have not changed since some connection began to watch them.
     pub(crate) fn key_count(&self) -> usize {
         self.by_key.len()
     }
@@ -79,8 +79,7 @@ impl Watches {
         }
     }
 
-    /// Notes a change of a stream's metadata. It hits only the watchers for which the stream did
-    /// not exist.
+    /// Handles a change of a stream's metadata. It fails only the watches that began before the stream existed.
     pub(crate) fn hit_beside_entries(&mut self, key: KeyRef<'_>) {
         let Some(watched) = self.by_key.get_mut(&key) else {
             return;
@@ -117,7 +116,7 @@ impl Store {
             })
     }
 
-    /// Before whole databases are emptied or replaced: notes which of the watched ones exist.
+    /// Records which watched keys exist. Call it before whole databases are emptied or replaced.
     pub(crate) fn prepare_for_flush(&mut self, now: Now) {
         for (key, watched) in &mut self.watches.by_key {
             watched.existed = exists(&mut self.keyspace, key.borrowed(), now);

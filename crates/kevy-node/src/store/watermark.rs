@@ -1,4 +1,4 @@
-//! Up to which epoch commits may be shown to clients, and which epochs a reply depends on.
+//! Tracks the commit epoch up to which writes may be revealed to clients, and the epochs that a reply depends on.
 
 use super::ScopeSet;
 use crossbeam_utils::CachePadded;
@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-/// Written under the log's lock, and read by every shard that holds replies back.
+/// How far commits are durable and replicated. Written under the log's lock, and read by every shard that holds replies back.
 #[derive(Debug)]
 pub(crate) struct Watermark {
-    /// Epochs up to this one are as durable and as replicated as the settings demand, or given up.
+    /// Epochs up to this one are as durable and as replicated as the settings demand, or were abandoned.
     settled: CachePadded<AtomicU64>,
     /// Epochs up to this one must not be acknowledged any more.
     given_up: AtomicU64,
@@ -19,7 +19,7 @@ pub(crate) struct Watermark {
     waiting: Box<[CachePadded<AtomicU64>]>,
     has_unstable_keys: AtomicBool,
     unstable_keys: Mutex<UnstableKeys>,
-    /// A [`StreamProgress`]. Nobody is woken for it.
+    /// The two offsets of a [`StreamProgress`]. Updating them wakes no shard.
     stream: CachePadded<[AtomicU64; 2]>,
 }
 
@@ -65,7 +65,7 @@ impl Watermark {
         epoch <= self.given_up.load(SeqCst)
     }
 
-    /// Whether a commit that was given up must not be shown yet.
+    /// Whether an abandoned commit is not settled yet, and so must stay invisible to clients.
     #[inline]
     pub(crate) fn hides_abandoned(&self) -> bool {
         !self.is_settled(self.given_up.load(SeqCst))
@@ -77,6 +77,7 @@ impl Watermark {
         if self.is_settled(epoch) {
             return true;
         }
+        // Register for a wake-up and then check again, so that a concurrent advance is not missed.
         let (word, bit) = (&self.waiting[shard.index() / 64], 1 << (shard.0 % 64));
         if word.load(SeqCst) & bit == 0 {
             word.fetch_or(bit, SeqCst);
@@ -127,7 +128,8 @@ impl Watermark {
         self.has_unstable_keys.load(Relaxed)
     }
 
-    /// Whether no unsettled commit has changed these keys of a store, whose last commit is of the epoch `shown`.
+    /// Whether all changes of `keys` are durable and replicated enough to be read. `shown` is the epoch of their
+    /// store's last visible commit.
     pub(crate) fn are_stable<'a>(
         &self,
         shown: u64,
@@ -138,13 +140,14 @@ impl Watermark {
     }
 }
 
-/// The commits that some output reveals and that were not settled when it was made.
+/// The commits that some output reveals, and that must become durable and replicated before it is sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dependencies {
     /// The first and the last of their epochs; 0 if there are none.
     first: u64,
     last: u64,
-    /// On a primary that waits for replicas or a lease: the number of the scope view under which the first commit was seen.
+    /// The version of the scope assignment under which the first commit was seen. Set only on a primary that waits for
+    /// replicas or a lease.
     view: Option<u64>,
     /// The scopes that were written.
     scopes: ScopeSet,

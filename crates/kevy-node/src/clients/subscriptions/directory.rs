@@ -32,7 +32,7 @@ impl Directory {
         self.total.load(Ordering::SeqCst) == 0
     }
 
-    /// Counts a subscriber. Returns the name, which is kept once however many listen to it.
+    /// Counts a subscriber. Returns the interned name, which all of its subscribers share.
     pub(super) fn add(&self, topic: Topic, name: &[u8], shard: ShardId) -> Bytes {
         let counts = &mut self.by_topic.write()[topic as usize];
         let entry = counts.entry(Bytes::copy_from_slice(name));
@@ -54,7 +54,7 @@ impl Directory {
         }
     }
 
-    /// Counts a session's subscriptions on another shard, in one step, so that no publisher counts them twice or not at all.
+    /// Moves a session's subscription counts to another shard atomically, so that every publisher counts them exactly once.
     pub(in crate::clients) fn relocate(&self, subscribed: &Subscribed, from: ShardId, to: ShardId) {
         let mut by_topic = self.by_topic.write();
         for (topic, name) in subscribed.all() {
@@ -122,7 +122,7 @@ impl Directory {
     }
 }
 
-/// Counts one subscriber less on `shard`. False if that has none.
+/// Decrements the subscriber count of `shard`. Returns false if it has no subscriber.
 fn discount(shards: &mut BTreeMap<ShardId, usize>, shard: ShardId) -> bool {
     let Some(count) = shards.get_mut(&shard) else {
         return false;

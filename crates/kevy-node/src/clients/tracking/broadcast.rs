@@ -51,7 +51,7 @@ pub(crate) struct Broadcast {
     keys: Vec<(Bytes, Option<ConnectionId>)>,
     /// The array of the keys, which is the same in all versions of RESP.
     encoded: Bytes,
-    /// Under `NOLOOP` these connections need a message of their own.
+    /// The connections that changed the keys. Under `NOLOOP` each needs a separate message without its own changes.
     causes: BTreeSet<ConnectionId>,
 }
 
@@ -77,7 +77,7 @@ impl Broadcast {
 }
 
 impl Clients {
-    /// Tells those who listen for prefixes what has changed.
+    /// Sends the collected changes of each `BCAST` prefix to its listeners.
     pub(crate) fn mail_broadcasts(&mut self) {
         while let Some((_, changes)) = self.broadcasts.pop_first() {
             let broadcast = Arc::new(Broadcast::new(changes.keys.into_iter().collect()));

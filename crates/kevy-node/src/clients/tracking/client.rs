@@ -11,7 +11,7 @@ pub(crate) const HELD_INVALIDATIONS: usize = 1024;
 /// How many prefixes one connection may listen for.
 pub(crate) const PREFIXES_PER_CONNECTION: usize = 1024;
 
-/// Which keys a client hears of.
+/// Which keys a client gets invalidations for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// The keys that the client has read.
@@ -24,7 +24,7 @@ pub(crate) enum Mode {
     Broadcast,
 }
 
-/// A client that tracks.
+/// The state of a client that has `CLIENT TRACKING` on.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -36,7 +36,7 @@ pub(crate) struct Tracking {
     pub(crate) redirect: Option<ConnectionId>,
     /// The target of the redirection is gone.
     pub(crate) is_broken: bool,
-    /// The client does not hear of its own changes.
+    /// `NOLOOP`: the client gets no invalidations for its own changes.
     pub(crate) no_loop: bool,
     /// `CLIENT CACHING` applies to the next request.
     pub(crate) caching: bool,
@@ -89,7 +89,7 @@ impl Session {
         self.tracking.as_ref().is_some_and(|t| t.remembers())
     }
 
-    /// On whose behalf its next request runs.
+    /// Identifies the session, and whether it tracks reads, for its next request.
     #[inline]
     pub(crate) fn asker(&self) -> Asker {
         Asker {

@@ -1,5 +1,4 @@
-//! How clients are told to forget keys: as a push, or as a message of `__redis__:invalidate` to the connection that they
-//! chose.
+//! Delivers invalidations to clients: as a RESP3 push, or as a `__redis__:invalidate` message to their `REDIRECT` target.
 
 use super::Invalidation;
 use super::client::Mode;
@@ -11,11 +10,11 @@ use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Encoder, RespVersion};
 
-/// The channel of RESP2 connections that others are redirected to.
+/// The channel on which a RESP2 `REDIRECT` target receives invalidations.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 impl Clients {
-    /// Another shard, or this one, has changed keys that sessions of ours may have read.
+    /// Delivers an invalidation from any shard to the affected sessions of this shard.
     pub(crate) fn take_invalidation(&mut self, env: &mut Env, invalidation: Invalidation) {
         match invalidation {
             Invalidation::Key {
@@ -48,7 +47,7 @@ impl Clients {
             .is_some_and(|tracking| tracking.mode == Mode::Broadcast)
     }
 
-    /// All keys are gone: every client that tracks is told.
+    /// Sends every tracking client of this shard an invalidation of all keys.
     fn invalidate_everything(&mut self, env: &mut Env) {
         let sessions = self.sessions.iter().flatten();
         let tracking = sessions.filter(|session| session.tracking.is_some());
@@ -78,7 +77,8 @@ impl Clients {
         }
     }
 
-    /// Tells a client to forget `keys`, or all; later if the reply of a transaction must come first.
+    /// Sends a client an invalidation of `keys`, or of all keys if `None`. During the client's transaction it is held
+    /// until after the reply.
     fn tell(&mut self, env: &mut Env, connection: ConnectionId, keys: Option<Vec<Bytes>>) {
         let Some(session) = self.session_of(connection) else {
             return;
@@ -192,14 +192,14 @@ impl Clients {
         self.note_delivery(env, slot);
     }
 
-    /// The session of a connection of ours, if it is still there.
+    /// The session of a connection, if it is still on this shard.
     pub(crate) fn session_of(&mut self, connection: ConnectionId) -> Option<&mut Session> {
         let slot = *self.connections.get(&connection)?;
         self.session_mut(slot)
     }
 }
 
-/// Appends all of an invalidation but its keys. False if the session's protocol has no way to tell it.
+/// Encodes the part of an invalidation that precedes its keys. Returns false for an unsubscribed RESP2 session, which cannot receive one.
 pub(super) fn encode_head(session: &Session, out: &mut BytesMut) -> bool {
     let mut encoder = Encoder::new(out, session.client.version);
     match session.client.version {

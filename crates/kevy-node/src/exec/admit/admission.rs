@@ -1,4 +1,4 @@
-//! Whether the stores allow reads and writes. Each owner publishes that for all shards.
+//! Decides whether this shard allows reads and writes, and publishes the result to the other shards.
 
 use super::refusal::STOPPING;
 use crate::exec::ControlMessage;
@@ -27,14 +27,14 @@ impl Allowed {
 }
 
 impl Shard {
-    /// What may run regardless of keys. For anything else, the general path finds the reason to refuse.
+    /// Returns the kinds of command that the node's state allows on any key. Other commands take the general path,
+    /// which finds the error to return.
     #[inline]
     pub(in crate::exec) fn allowed(&self) -> Allowed {
         if !self.may_refuse() {
             return Allowed::Writes;
         }
-        // Behind a stalled log each read is checked separately, so that those of unchanged keys
-        // need not wait.
+        // While the log is stalled, each read is checked separately, so that reads of unchanged keys need not wait.
         let is_stalled =
             self.durability.has_log_fault() || self.stores.watermark().hides_abandoned();
         if is_stalled || self.durability.is_starting() || self.refusal(Intent::Read).is_some() {
@@ -101,7 +101,7 @@ impl Shard {
         is_halted.then_some("its link has stopped, as master_link_error in INFO explains")
     }
 
-    /// Whether this shard writes nothing by itself: it follows a primary, or is about to.
+    /// Whether this node must not originate writes, because it is a replica or is about to become one.
     #[inline]
     pub(in crate::exec) fn writes_nothing(&self) -> bool {
         self.role().writes_nothing()
@@ -112,7 +112,7 @@ impl Shard {
         self.shared.streams.good_replicas()
     }
 
-    /// Publishes what this shard allows, if that has changed. Afterwards no unit that was admitted earlier can write to its store.
+    /// Publishes this shard's restrictions if they have changed. On return, no command admitted earlier can still write to its store.
     pub(crate) fn publish_admission(&mut self) {
         if self.env.id() == ShardId(0) {
             self.publish_node_state();
@@ -121,7 +121,7 @@ impl Shard {
         if admission == *self.stores.published_admission() {
             return;
         }
-        // Batches are admitted under the permit and units under their latches, so taking both excludes them.
+        // Batches are admitted under the permit, and other commands under their latches. Taking both locks waits for those in progress.
         self.take_permit();
         if admission.writes != self.stores.published_admission().writes {
             self.metrics.stats().mark_stale();
@@ -176,20 +176,20 @@ impl Shard {
         self.broadcast_control(ControlMessage::StateChanged);
     }
 
-    /// Refuses all commands on keys for good.
+    /// Permanently refuses all commands on keys, for shutdown.
     pub(crate) fn stop_admitting(&mut self) {
         self.exec.is_stopped = true;
         self.publish_admission();
     }
 
-    /// As `stop_admitting`, but within a unit, before it releases its latches.
+    /// Like `stop_admitting`, but called from a running command or script that still holds its latches.
     pub(in crate::exec) fn stop_admitting_within_unit(&mut self) {
         self.exec.is_stopped = true;
         let admission = self.own_admission();
         self.stores.set_admission(&mut self.env, admission);
     }
 
-    /// What this shard allows. Shard 0 also accounts for the node's role and its log.
+    /// Computes this shard's restrictions on commands. Shard 0 also accounts for the node's role and its log.
     fn own_admission(&self) -> Admission {
         let stopped = self.exec.is_stopped.then_some(STOPPING);
         let (writes, reads) = if self.env.id() == ShardId(0) {
@@ -208,20 +208,21 @@ impl Shard {
         }
     }
 
-    /// Whether units have to wait. What may run while this shard is loading does not depend on the data.
+    /// Whether commands must wait for a closed store. False while this shard is loading, since the commands allowed
+    /// then do not depend on the data.
     #[inline]
     pub(in crate::exec) fn is_closed(&self) -> bool {
         (self.stores.published_admission().is_closed || self.stores.admission_elsewhere().is_closed)
             && !self.durability.is_starting()
     }
 
-    /// Whether some owner has published that it refuses writes, such as those of the running unit.
+    /// Whether the node's role or another shard forbids writes. Writes applied from a Redis primary are exempt.
     pub(in crate::exec) fn refuses_writes(&self) -> bool {
         (self.stores.admission_elsewhere().writes.is_some() || self.writes_nothing())
             && !self.exec.upstream.is_at_work
     }
 
-    /// Whether the stores together are a state that clients could read. All stores are latched.
+    /// Whether the stores hold a complete dataset that clients could read. All stores must be latched.
     pub(crate) fn is_whole(&self) -> bool {
         !self.is_closed() && self.refusal(Intent::Read).is_none()
     }

@@ -18,14 +18,14 @@ use kevy_proto::resp::Args;
 /// barrier under way at most.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Barrier {
-    /// Off unless a driver tells when connections are read.
+    /// False with a single shard, and until the event loop first reports that it has polled the connections.
     is_enabled: bool,
     /// Sessions that wait for the next barrier, and for the one under way.
     next: Vec<(ConnectionId, Slot)>,
     current: Vec<(ConnectionId, Slot)>,
     /// How many shards have not confirmed the current barrier.
     awaited: u16,
-    /// How often sessions had moved when the current barrier began.
+    /// The count of session moves between shards when the current barrier began.
     moves: u64,
     /// The current barrier repeats one during which a session moved, so none may move until it
     /// ends.
@@ -36,7 +36,7 @@ pub(in crate::exec) struct Barrier {
 }
 
 impl Barrier {
-    /// Whether the shard must take another turn at once.
+    /// Whether barrier work is pending, so that the event loop must run again without sleeping.
     pub(in crate::exec) fn is_due(&self) -> bool {
         !self.asked.is_empty() || (self.awaited == 0 && !self.next.is_empty())
     }
@@ -78,7 +78,7 @@ impl Shard {
         must_wait
     }
 
-    /// The host has polled the connections.
+    /// Records that the host has polled the connections. Barriers requested so far can be confirmed once the connections are read.
     pub(crate) fn note_polled(&mut self) {
         let is_shared = self.shards() > 1;
         let barrier = &mut self.exec.barrier;

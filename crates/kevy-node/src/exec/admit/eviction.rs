@@ -26,7 +26,7 @@ impl Shard {
             || self.excess_bytes(self.stores.own_bytes() + bytes) == 0
     }
 
-    /// Whether the keys exceed `maxmemory`, counting what a latched store has gained.
+    /// Whether the keys exceed `maxmemory`, including the unreported growth of the latched store `id`.
     #[inline]
     pub(in crate::exec) fn exceeds_maxmemory_with(&self, id: ShardId) -> bool {
         self.excess_bytes(self.stores.own_bytes_with(id)) > 0
@@ -39,13 +39,13 @@ impl Shard {
         bytes.saturating_sub(self.env.settings().server.maxmemory)
     }
 
-    /// What is left to free once eviction has begun.
+    /// The bytes that eviction still has to free, including some headroom below the limit.
     fn wanted_bytes(&self, dataset_bytes: u64) -> u64 {
         let limit_bytes = self.env.settings().server.maxmemory;
         self.excess_bytes(dataset_bytes + Policy::headroom_bytes(limit_bytes))
     }
 
-    /// Whether the parts of a batch can be left to make room.
+    /// Whether a batch may be admitted over the limit, leaving each store to evict keys while it runs its share.
     pub(in crate::exec) fn may_evict_in_parts(&self) -> bool {
         let fewest = self.env.tuning().fewest_evictable_keys;
         self.stores.evictable_keys() >= fewest * u64::from(self.shards())
@@ -53,7 +53,7 @@ impl Shard {
                 <= self.env.settings().server.maxmemory / OVERSHOOT_PART
     }
 
-    /// Evicts keys of a part's store between its units. Returns false if another store should evict instead.
+    /// Evicts keys from store `id` between the commands of a batch. Returns false if another store should evict instead.
     #[inline(never)]
     pub(in crate::exec) fn make_room_in(&mut self, id: ShardId) -> bool {
         let mut evicted = 0;
@@ -79,7 +79,7 @@ impl Shard {
             && (policy == Policy::NoEviction || policy.wants_expiry())
     }
 
-    /// Whether memory is short with what a latched store has gained, and no key may be evicted.
+    /// Whether `maxmemory` is exceeded, including the unreported growth of the latched store `id`, and no key is evictable.
     pub(in crate::exec) fn has_run_out_of_memory(&self, id: ShardId) -> bool {
         self.may_run_out_of_memory()
             && self.exceeds_maxmemory_with(id)
@@ -90,13 +90,13 @@ impl Shard {
         evictions_per_command(self.env.settings().memory.maxmemory_eviction_tenacity).max(1)
     }
 
-    /// Between units: evicts keys while memory is short. False if it is short and nothing can be evicted.
+    /// Evicts keys between commands while `maxmemory` is exceeded. Returns false if it is exceeded and nothing can be evicted.
     #[inline]
     pub(crate) fn make_room(&mut self) -> bool {
         !self.exceeds_maxmemory() || self.evict().is_some()
     }
 
-    /// Evicts a bounded number of keys and returns how many; `None` if memory is short and no key may go.
+    /// Evicts a bounded number of keys and returns how many. Returns `None` if `maxmemory` is exceeded and no key is evictable.
     #[cold]
     pub(crate) fn evict(&mut self) -> Option<usize> {
         // A sample may show that another store should evict instead. The passes are bounded, because other shards could
@@ -129,7 +129,7 @@ impl Shard {
         Some(evicted)
     }
 
-    /// Samples a latched store, and evicts what it finds if it is still that store's turn.
+    /// Samples a latched store and evicts the candidates, unless another store should now evict first. `is_forced` skips that check.
     fn evict_batch(&mut self, id: ShardId, is_forced: bool) -> usize {
         let policy = self.env.settings().server.maxmemory_policy;
         let policy =

@@ -1,7 +1,7 @@
-//! What keys cost the process beyond their own allocations. `maxmemory` and `used_memory` count it.
+//! Estimates the memory overhead of keys beyond their own allocations. `maxmemory` and `used_memory` include it.
 //!
-//! It is a function of the keys' bytes alone. A measured figure would evict ever more keys for gaps that eviction itself leaves, and
-//! empty a cache when its disk stalls.
+//! The estimate depends only on the size of the keys. A measured figure would evict ever more keys for the
+//! fragmentation that eviction itself causes, and would empty a cache when its disk stalls.
 
 use crate::shard::Shard;
 
@@ -10,8 +10,7 @@ const PAGES_PART: u64 = 50;
 /// Free blocks: each size class keeps the pages that it has needed at its peak. Given as a divisor
 /// of the keys' bytes, and a cap.
 const GAPS: (u64, u64) = (32, 8 << 20);
-/// What the log keeps until its next sync, and the buffers of snapshots. Given as a divisor of the
-/// keys' bytes, and a cap.
+/// Log data retained until the next fsync, and snapshot buffers. Given as a divisor of the keys' bytes, and a cap.
 const LOG_BUFFERS: (u64, u64) = (16, 7 << 20);
 
 fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
@@ -21,16 +20,17 @@ fn allowance_bytes(dataset_bytes: u64, has_log: bool) -> u64 {
 }
 
 impl Shard {
-    /// What `maxmemory` counts for keys of the given number of bytes.
+    /// The memory charged against `maxmemory` for a dataset of this size, including overhead.
     #[inline]
     pub(in crate::exec) fn footprint_bytes(&self, dataset_bytes: u64) -> u64 {
         dataset_bytes + allowance_bytes(dataset_bytes, self.durability.has_log())
     }
 
-    /// What `used_memory` has beside `dataset_bytes`, and the part of `used_memory` that `maxmemory` leaves out, as it does
-    /// `other_bytes`.
+    /// Returns the bytes that `used_memory` adds to `dataset_bytes`, and the bytes of `used_memory` that do not count
+    /// towards `maxmemory`. Both include `other_bytes`.
     ///
-    /// The allowance includes what the process began with, once it is that large. So a small limit still holds keys.
+    /// The process's startup memory counts towards `maxmemory` only as far as the overhead allowance covers it, so a
+    /// small limit still holds keys.
     pub(in crate::exec) fn overhead_bytes(
         &self,
         dataset_bytes: u64,

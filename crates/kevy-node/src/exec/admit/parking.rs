@@ -1,8 +1,8 @@
-//! Sessions that meet a store which a claim has closed *park*. Their shard then queues a shared claim on every store, in the order of
-//! their numbers as all claimants do, and runs them once it has all. So neither side starves.
+//! A session *parks* when it needs a store that is closed by a long-lived lock (a claim). Its shard then takes a shared claim on every
+//! store, in ascending order as all claimants do, and runs the parked sessions once it holds them all. So neither side starves.
 //!
-//! Sessions that meet a store which a slow command holds, or a scope that changes its writer, try again after a moment. So do
-//! those that ask for the primary during a hand-over.
+//! A session retries after a short delay if it needs a store held by a slow command, or a scope whose writer is
+//! changing. So does a session that asks for the primary during a hand-over.
 
 use crate::base::Slot;
 use crate::clients::{Session, State};
@@ -16,9 +16,9 @@ use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often sessions try a stalled store.
+/// How often sessions retry a store that a slow command holds.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
-/// How often sessions retry a scope that changes its writer, beside each change of the view.
+/// How often sessions retry a scope whose writer is changing. They also retry whenever the scope assignment changes.
 const SCOPE_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often sessions look for the new primary.
@@ -47,7 +47,7 @@ impl Parking {
 }
 
 impl Shard {
-    /// Asks a shard for a claim on its store; `Granted` answers.
+    /// Requests a lock on another shard's store. The shard answers with `Message::Granted`.
     pub(crate) fn ask_for_claim(
         &mut self,
         shard: ShardId,
@@ -103,7 +103,7 @@ impl Shard {
         parking.retry_at = Instant::earliest(&[parking.retry_at, Some(at)]);
     }
 
-    /// Lets the session wait if a scope of the request changes its writer, and returns true.
+    /// Parks the session if the writer of one of the request's scopes is changing. Returns whether it was parked.
     #[inline(never)]
     pub(super) fn wait_for_scope(
         &mut self,
@@ -133,7 +133,7 @@ impl Shard {
         true
     }
 
-    /// Lets the session wait if it asks for a primary that is being replaced, and returns true.
+    /// Parks the session if it asks `SENTINEL` for a primary that is being replaced. Returns whether it was parked.
     #[cold]
     pub(super) fn wait_for_successor(&mut self, session: &mut Session, found: Found) -> bool {
         let name = self.commands.all()[found.index].full_name;

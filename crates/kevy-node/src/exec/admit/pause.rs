@@ -9,14 +9,14 @@ use kevy_proto::resp::Args;
 use kevy_proto::time::Instant;
 
 impl Shard {
-    /// Begins a pause, or makes one that is on longer and stricter; never shorter or milder.
+    /// Begins a pause. If one is active already, the later deadline and the stricter mode apply.
     pub(crate) fn pause(&mut self, mode: PauseMode, until: Instant) {
         self.finish_batches();
         self.clients.begin_pause(mode, until);
         self.publish_state();
     }
 
-    /// Ends the pause: what waited is executed.
+    /// Ends the pause and runs the requests that it held.
     pub(crate) fn unpause(&mut self) {
         self.clients.end_pause();
         self.review_paused();
@@ -67,9 +67,10 @@ impl Shard {
         }
     }
 
-    /// Lets this shard's store treat expired keys as [`Shard::expiry_mode`] says.
+    /// Applies [`Shard::expiry_mode`] to this shard's store.
     pub(in crate::exec) fn restore_expiry_mode(&mut self) {
-        // Shard 0 hides expired keys under the latch once it has published a new role, and that must not be undone.
+        // Latch before reading the role. After publishing a new role, shard 0 sets `ExpiryMode::Hide` under this latch,
+        // and a stale mode must not overwrite that.
         self.own_store();
         let mode = self.expiry_mode();
         self.stores.own().keyspace.set_expiry_mode(mode);
@@ -90,7 +91,7 @@ impl Shard {
         }
     }
 
-    /// Lets the session wait if the pause holds up `found`, and returns true.
+    /// Suspends the session if the current pause applies to its request. Returns whether it was suspended.
     pub(in crate::exec) fn wait_for_pause(
         &mut self,
         session: &mut Session,

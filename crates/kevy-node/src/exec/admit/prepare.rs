@@ -17,12 +17,12 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
-/// What becomes of a request.
+/// The next step for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 // Every request matches on this enum several times, and an explicit tag is cheaper to test than a niche.
 #[repr(u8)]
 pub(in crate::exec) enum Next {
-    /// The request runs as a unit, whose latches are held.
+    /// The request runs now. The latches of its stores are held.
     Unit,
     /// The request runs, and needs no latch.
     Unlatched,
@@ -36,11 +36,11 @@ pub(in crate::exec) enum Next {
     Forward(usize),
 }
 
-/// A request that is left to the owner of its store.
+/// A request that is handed to the shard that owns its store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::exec) struct Handoff {
     pub(in crate::exec) store: ShardId,
-    /// The request is known to loop or to walk a large value. Otherwise the store was only in use.
+    /// Whether the request may loop or traverse a large value. If false, it is handed off only because the store was busy.
     pub(in crate::exec) may_take_long: bool,
 }
 
@@ -108,8 +108,8 @@ impl Shard {
         next
     }
 
-    /// Delivers the mail of earlier units first. It must precede the next reply, and must not reach a subscription that
-    /// begins now.
+    /// Delivers pending messages and invalidations first. They must precede the next reply, and must not reach a
+    /// subscription that begins now.
     fn follow_earlier_mail(&mut self, session: &mut Session, next: Next) {
         // Check for unfinished batches before reading the mailbox. In the other order, a batch could finish in between,
         // and the reply would overtake its mail.
@@ -150,7 +150,7 @@ impl Shard {
             if next != Next::Unit || self.begin_unit() {
                 return Ok(next);
             }
-            // Waiters may come and functions may change while the latches are given up, so what the unit needs is decided again.
+            // Clients may block and functions may change while the latches are released, so the loop determines the required locks again.
             self.acquire_in_order()?;
         }
     }
@@ -217,7 +217,7 @@ impl Shard {
         if self.stores.ordered_keys().any() {
             self.acquire_for_waiters(|shard| shard.needs_of_waiters(session, command, args))?;
         }
-        // A function may have been replaced by one that is not confined, before the latches were taken.
+        // Before the latches were taken, the function may have been replaced by one that can access undeclared keys.
         if command.kind() == Kind::Function && version != self.scripts.version() {
             self.acquire_all_for(Exclusive::Script)?;
         }
@@ -230,8 +230,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Acquires the further locks needed to serve the clients that the unit may unblock. The unit's own stores are
-    /// already latched.
+    /// Acquires the further locks needed to serve the clients that the command may unblock. The command's own stores are already latched.
     fn acquire_for_waiters(
         &mut self,
         needs: impl Fn(&mut Self) -> Needs,
@@ -239,7 +238,7 @@ impl Shard {
         loop {
             match needs(self) {
                 Needs::Store => return Ok(()),
-                // This gives the latches up for a moment, so other waiters may come.
+                // This briefly releases the latches, so more clients may block and the loop checks again.
                 Needs::Permit if !self.stores.try_permit() => self.acquire_in_order()?,
                 Needs::Permit if !self.stores.ordered_keys().has_wrong_type() => return Ok(()),
                 Needs::Permit | Needs::AllStores => return self.acquire_all_for(Exclusive::Waiter),
@@ -257,7 +256,7 @@ impl Shard {
             .any(|at| self.may_be_slow_on(id, found, args.at(self.exec.plan.keys()[at].0)))
     }
 
-    /// Adds the stores of the planned command to those wanted. False if it may need others, too.
+    /// Adds the planned command's stores to the list of stores to latch. Returns false if the command may access other stores too.
     #[inline]
     fn want_planned(&mut self, reach: Reach, command: &Command, args: Args<'_>) -> bool {
         // A shard that holds all stores anyway need not look at the script.
@@ -274,9 +273,9 @@ impl Shard {
         is_known
     }
 
-    /// What it takes to serve the clients that the planned command may unblock.
+    /// The locks needed to serve the clients that the planned command may unblock.
     fn needs_of_waiters(&self, session: &Session, command: &Command, args: Args<'_>) -> Needs {
-        // A confined script may `COPY` a key into another database.
+        // Even a script that uses only its declared keys may `COPY` one into another database.
         let reaches_databases = matches!(command.kind(), Kind::Move | Kind::Copy)
             || command.flags.contains(Flags::RUNS_SCRIPT);
         let needs = |&(position, id): &(usize, ShardId)| {
@@ -321,7 +320,7 @@ impl Shard {
             {
                 self.share_permit()?;
             }
-            // Keyspace events of parts that are queued must not reach a later subscription.
+            // Run all queued batch work first: its keyspace events must not reach this later subscription.
             (Kind::Subscribe, None) if notifies(&self.env) => {
                 self.acquire_all_for(Exclusive::Command)?;
             }
@@ -339,7 +338,7 @@ impl Shard {
                 return Err(Unavailable::Stalled);
             }
             (Kind::Exclusive, None) => self.acquire_all_for(Exclusive::Command)?,
-            // The permit orders pub/sub commands with scripts and transactions.
+            // The process-wide permit serializes pub/sub commands with scripts and transactions.
             _ if command.flags.contains(Flags::PUBSUB) => self.acquire_permit()?,
             _ => return Ok(Next::Unlatched),
         }

@@ -13,7 +13,7 @@ pub(crate) const EXEC_ABORTED: ErrorReply =
     ErrorReply::text("EXECABORT Transaction discarded because of previous errors.");
 
 impl Shard {
-    /// Within `MULTI`, queues the command, or refuses it, and returns true. False: it is to be run now.
+    /// Within `MULTI`, queues or refuses the command and returns true. Returns false if the command must run now.
     pub(in crate::exec) fn queue(
         &mut self,
         session: &mut Session,
@@ -45,8 +45,8 @@ impl Shard {
         true
     }
 
-    /// A request was not understood, or not allowed: replies with the error; a transaction that was begun will not run.
-    /// `index` is the command's number, if there is such a command.
+    /// Replies to an invalid or disallowed request with `error`, and makes an open transaction abort. `index` is the
+    /// command's index in the command table, if it is known.
     pub(in crate::exec) fn refuse(
         &mut self,
         session: &mut Session,

@@ -1,4 +1,4 @@
-//! The one step that decides whether the node's state allows a read or a write. A new reason to refuse goes into it.
+//! Decides whether the node's state allows a read or a write. Any new reason to refuse belongs here.
 
 use crate::base::{Lease, Mutation};
 use crate::election::ElectionState;
@@ -32,7 +32,7 @@ impl Shard {
         })
     }
 
-    /// This shard's reasons, in their order of precedence. [`Shard::may_refuse`] must be true whenever one of them holds.
+    /// Checks this shard's own reasons to refuse, in order of precedence. [`Shard::may_refuse`] must be true whenever one of them holds.
     #[expect(
         clippy::inline_always,
         reason = "callers pass a constant, and a read then skips most checks"
@@ -70,7 +70,8 @@ impl Shard {
         None
     }
 
-    /// The first of the reasons: the node's role, lease or replicas. It is also checked before a command is queued in `MULTI`.
+    /// Returns the refusal due to the node's role, lease or replicas. It takes precedence, and is also checked before
+    /// `MULTI` queues a command.
     #[inline]
     pub(super) fn role_refusal(&self, writes: bool) -> Option<ErrorReply> {
         let election = self.election.as_deref();

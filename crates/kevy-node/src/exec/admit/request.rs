@@ -1,4 +1,4 @@
-//! The checks of a request, in order. What the stores allow is in `refusal`.
+//! The admission checks of a request, in order. The checks of the node's state for reads and writes are in `refusal`.
 
 use super::prepare::Next;
 use crate::base::ConnectionKind;
@@ -37,7 +37,7 @@ impl Shard {
         if found.handler.flags().contains(Flags::ADMIN) {
             self.admit_debugging(session, found)?;
         }
-        // A Sentinel answers whatever state the data is in.
+        // The Sentinel port answers regardless of the state of the data.
         if !session.is_sentinel && self.durability.is_starting() {
             self.admit_while_loading(found.handler.flags())?;
         }
@@ -140,7 +140,7 @@ impl Shard {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Sessions of the Sentinel port, RESP2 subscribers and monitors have only some commands.
+    /// Limits Sentinel-port sessions, RESP2 subscribers and monitors to the commands allowed in their mode.
     #[cold]
     fn admit_by_mode(&self, session: &Session, found: Found, args: Args<'_>) -> Admitted {
         let named = &self.commands.all()[found.index];
@@ -176,7 +176,8 @@ impl Shard {
         Ok(())
     }
 
-    /// A queued command is checked again at `EXEC`, which then runs nothing.
+    /// Checks that this member serves the scopes of the request's keys. `EXEC` rechecks all queued commands, and runs
+    /// none if one is refused.
     fn admit_by_scopes(&mut self, session: &mut Session, found: Found, args: Args<'_>) -> Admitted {
         let is_exec = found.handler.kind() == Kind::Exec;
         if self.may_forward(session) {

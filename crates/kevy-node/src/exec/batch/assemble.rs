@@ -20,7 +20,7 @@ use std::time::Duration;
 const FETCHED_BYTES: usize = 128 * 1024;
 
 impl Shard {
-    /// Answers the sessions that have waited for this part alone.
+    /// Accepts a finished part of a batch, and answers the sessions for which it was the last missing part.
     pub(super) fn take_replies(&mut self, part: Box<Part>) {
         self.answer_callers(part);
         let submitted = &mut self.exec.batches.submitted;
@@ -130,7 +130,7 @@ impl Shard {
             };
             let (index, calls) = (alike[0].index.into(), (alike.len() - refused) as u64);
             self.metrics.stats().count_calls(index, calls);
-            // No part runs `MULTI` and `EXEC`, so they are counted here.
+            // Batches do not execute `MULTI` and `EXEC` themselves, so their durations are recorded here, as zero.
             if matches!(alike[0].reply, Reply::Multi(_) | Reply::Exec) {
                 self.metrics
                     .count_duration(&self.env, index, Duration::ZERO, calls);
@@ -151,7 +151,7 @@ impl Shard {
     #[cold]
     fn log_slow_requests(&self, session: &Session, batch: &Batch, pipeline: &Pipeline) {
         let mut slow = BTreeMap::<_, Duration>::new();
-        // No part runs `MULTI`, so it is added to the slow log here if the threshold is zero.
+        // Batches do not execute `MULTI` itself, so it is added here. It enters the slow log only if the threshold is zero.
         for request in &batch.requests[pipeline.requests.clone()] {
             if matches!(request.reply, Reply::Multi(_)) {
                 slow.insert(request.start as usize, Duration::ZERO);
@@ -187,7 +187,7 @@ impl Batch {
         out: &mut BytesMut,
         attached: &mut Vec<Attachment>,
     ) {
-        /// What is encoded here is the same in all RESP versions.
+        /// The integers, status replies and array headers encoded here are the same in all RESP versions.
         const VERSION: RespVersion = RespVersion::V2;
         let mut cursors: SmallVec<[_; 8]> = smallvec![Cursor::default(); self.parts.len()];
         for (store, first) in &pipeline.cursors {
@@ -219,7 +219,7 @@ impl Batch {
                     if how == Join::Sum {
                         Encoder::new(out, VERSION).integer(replies.map(number).sum());
                     } else {
-                        // All shares of an `MSET` have the same reply, so the last one is used.
+                        // Every store gives the same reply to its keys of an `MSET`, so the last one is used.
                         out.extend_from_slice(replies.fold(&[], |_, reply| reply));
                     }
                 }
@@ -239,7 +239,7 @@ impl Batch {
 #[derive(Clone, Default)]
 struct Cursor<'a> {
     bytes: &'a [u8],
-    /// Where the next reply begins, and what is left from there on.
+    /// The offset of the next reply in `bytes`. `ends` and `attachments` hold the unread items.
     start: usize,
     ends: std::slice::Iter<'a, usize>,
     attachments: &'a [Attachment],
@@ -274,7 +274,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Shares the attachments of the last reply, whose copy ends at `end`.
+    /// Passes on the shared large values of the reply just copied, rebasing their offsets. The copy ends at output offset `end`.
     #[cold]
     fn attach(&mut self, end: usize, attached: &mut Vec<Attachment>) {
         while let [first, rest @ ..] = self.attachments

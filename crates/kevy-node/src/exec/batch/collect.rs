@@ -1,4 +1,5 @@
-//! Sorts the requests of a pipeline into the parts of the open batch. Nothing is counted or run here, so they can be given back.
+//! Distributes a pipeline's requests over the per-store parts of the open batch. Nothing is counted or run yet, so the
+//! requests can still be returned to their session.
 
 use super::delegate::select_scripts;
 use super::part::{Argument, Caller, Part, Share, Step};
@@ -25,7 +26,7 @@ const PIPELINE_BYTES: usize = 128 * 1024;
 /// The extra cost of a script, in key lookups.
 const SCRIPT_COST: usize = 3;
 
-/// How a batch runs.
+/// Whether a batch runs on the stores of its keys, or consists of scripts delegated to shard 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Ordered,
@@ -41,9 +42,9 @@ struct Collector<'a> {
     input: &'a [u8],
     /// Turns a position in `input` into one in the batch, by wrapping addition.
     shift: usize,
-    /// The number of the `MULTI` whose commands are being added.
+    /// The index in `batch.requests` of the `MULTI` whose commands are being added.
     multi: Option<usize>,
-    /// The stores that the current multi-step unit has used so far, and whether it writes.
+    /// The stores that the current transaction or multi-key command has used so far, and whether it writes.
     unit_stores: SmallVec<[ShardId; 8]>,
     unit_writes: bool,
     /// Some request may write.
@@ -51,8 +52,8 @@ struct Collector<'a> {
 }
 
 impl Shard {
-    /// Adds `count` selected requests to the open batch, with those behind them that can go too. The session then waits. Returns
-    /// where they end in `input`.
+    /// Adds the first `count` requests of the window to the open batch, plus any following requests that can be
+    /// batched. The session then waits. Returns the offset in `input` where they end.
     #[inline(never)]
     pub(super) fn collect(
         &mut self,
@@ -120,8 +121,8 @@ impl Shard {
         end
     }
 
-    /// The next request would hold this shard up, so the owner of its store is to run it. Returns how many bytes were collected. If
-    /// none could be, the session runs its input here after all.
+    /// Batches a request that would stall this shard, so that the shard owning its store runs it. Returns the number of
+    /// input bytes batched. If that is 0, the session runs its input on this shard after all.
     #[inline(never)]
     pub(in crate::exec) fn queue_for_owner(
         &mut self,
@@ -134,7 +135,7 @@ impl Shard {
         }: Handoff,
     ) -> usize {
         if may_take_long {
-            // The request must not share its part with pipelines that pin an epoch.
+            // Start a new batch. Sharing one with multi-store writes would hold up the log for as long as this request runs.
             self.submit_batch();
         }
         let count = self.select_requests(session, window, input);
@@ -247,7 +248,7 @@ impl Shard {
                 .script_version
                 .get_or_insert(self.exec.batches.script_version);
             let part = collector.part(request.store.expect("it was located"));
-            // The analysis is skipped where it cannot matter.
+            // Whether the script may loop matters only with a log, and only while the part has neither flag.
             if self.durability.has_log() && !(part.may_take_long || part.needs_pin) {
                 part.may_take_long = self.scripts.analysis(request.command(), args).may_loop;
             }
@@ -257,8 +258,8 @@ impl Shard {
 }
 
 impl Collector<'_> {
-    /// Adds a request to the parts of its stores. `positions` are those of its keys, if it needs
-    /// several together.
+    /// Adds a request to the parts of its stores. `positions` holds its keys' argument indexes, for scripts and
+    /// unsplittable multi-key commands.
     fn add(&mut self, request: &Decoded, spans: &[Span], positions: &[usize]) -> Reply {
         let reply = match request.traits.class {
             class @ (Class::OneKey | Class::Together | Class::Script) => {
@@ -332,7 +333,7 @@ impl Collector<'_> {
         Reply::Whole(store)
     }
 
-    /// Gives each store the command with its own keys.
+    /// Splits a command such as `MGET` or `DEL` into one command for each store, with only that store's keys.
     fn add_shares(&mut self, request: &Decoded, spans: &[Span], how: Join) -> Reply {
         let Keys::Range { step, .. } = request.command().keys else {
             unreachable!("its class says so");
@@ -432,7 +433,7 @@ impl Collector<'_> {
         request.start.wrapping_add(self.shift) as u32
     }
 
-    /// Returns whether the store is new to the unit.
+    /// Records that the current transaction or multi-key command uses `store`. Returns whether this is its first use.
     fn join_unit(&mut self, store: ShardId, request: &Decoded) -> bool {
         self.unit_writes |= request.traits.may_write;
         let is_new = !self.unit_stores.contains(&store);
@@ -453,8 +454,8 @@ impl Collector<'_> {
         }
     }
 
-    /// Makes the parts of a pipeline with several stores depend on each other. If one were refused behind a slow script while the
-    /// others ran, the pipeline would have holes.
+    /// Marks the parts of a multi-store pipeline as inseparable. If one part were refused during a slow script while
+    /// the others ran, requests in the middle of the pipeline would be skipped.
     fn tie_parts(&mut self, needs_pin: bool) {
         if self.pipeline.cursors.len() > 1 {
             for at in 0..self.pipeline.cursors.len() {

@@ -1,4 +1,5 @@
-//! Takes a cut for the replicas of Redis: a batch without requests, which marks the same place of the order in every store (decision 0027).
+//! Moves all stores' commits to the stream for Redis replicas at one consistent point, a *cut*. A batch without
+//! requests marks that point in every store's queue (decision 0027).
 
 use super::part::{InternalWork, Part};
 use super::submit::QUEUED_PARTS;
@@ -8,7 +9,7 @@ use kevy_proto::pacing::SEND_INTERVAL;
 use smallvec::SmallVec;
 
 impl Shard {
-    /// Takes a cut if this shard is due to. Leaves no latch held then.
+    /// If it is due, moves all stores' commits to the stream for Redis replicas, and releases all latches.
     #[inline]
     pub(crate) fn take_due_redis_cut(&mut self) {
         let now = self.env.now().monotonic;
@@ -20,7 +21,7 @@ impl Shard {
     fn take_cut(&mut self) -> bool {
         self.stores.release();
         let stores: SmallVec<[ShardId; 8]> = self.env.all_shards().collect();
-        // While a slow command blocks a store, cuts must not fill its queue and keep requests out.
+        // While a slow command blocks a store, these markers must not fill its queue and crowd out requests.
         let has_room = |id: &ShardId| self.shared.queues.len(*id) < QUEUED_PARTS / 2;
         let is_queued = stores.iter().all(has_room)
             && self.acquire_permit().is_ok()

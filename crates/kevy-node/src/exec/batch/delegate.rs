@@ -1,8 +1,8 @@
-//! Pipelines of scripts that may use any key. Only one such script runs at a time, so shards that compete for the permit leave
-//! them to shard 0, and the keys stay in one core's cache.
+//! Delegates pipelines of scripts that may use any key. Only one such script runs at a time, so under contention the
+//! shards send them to shard 0, which keeps the keys in one core's cache.
 //!
-//! Such a batch has one pipeline and one part, and no place in the order: each script is admitted when it runs. Those that
-//! shard 0 does not run go back to their session.
+//! Such a batch has one pipeline and one part, and bypasses the stores' queues: each script is admitted when it runs.
+//! Scripts that shard 0 does not run are returned to their session.
 
 use super::collect::Kind;
 use super::part::{Part, Replies};
@@ -29,7 +29,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 const RUNNER: ShardId = ShardId(0);
-/// For how long a shard delegates after one of its scripts had to wait for the permit.
+/// How long a shard keeps sending scripts to shard 0 after one of its scripts had to wait for the process-wide permit.
 const DELEGATION_TIME: Duration = Duration::from_millis(100);
 
 impl Shard {
@@ -37,7 +37,7 @@ impl Shard {
         self.exec.batches.delegates_until = self.env.now().monotonic + DELEGATION_TIME;
     }
 
-    /// Sends the scripts at the front of a new window to shard 0, if that pays. Returns where they end in `input`.
+    /// Sends the leading scripts of the parsed window to shard 0, if that is worthwhile. Returns the offset in `input` where they end.
     #[inline(never)]
     pub(in crate::exec) fn delegate_scripts(
         &mut self,
@@ -82,7 +82,7 @@ impl Shard {
         Some(end)
     }
 
-    /// From now on no script begins that this shard has delegated. A client that is killed must not write afterwards.
+    /// Cancels this shard's delegated scripts that have not started yet. A killed client must not write afterwards.
     pub(crate) fn recall_scripts(&self) {
         let batches = self.exec.batches.submitted.iter().flatten();
         for recall in batches.filter_map(|batch| batch.recall.as_ref()) {
@@ -143,7 +143,8 @@ impl Shard {
         }
     }
 
-    /// Begins the unit of a script. False if it would be refused or have to wait, which is left to its own shard.
+    /// Acquires all stores for a delegated script. Returns false if it would be refused or have to wait; its own shard
+    /// handles those cases.
     fn admit_script(&mut self, database: u32, command: &Command, args: Args<'_>) -> bool {
         self.exec.unit.forget_client();
         self.make_room()
@@ -174,7 +175,7 @@ impl Shard {
     }
 }
 
-/// How many scripts stand at the front of the window.
+/// Counts the leading requests of the window that are delegable scripts, and assigns them to shard 0.
 pub(super) fn select_scripts(window: &mut Window, input: &[u8]) -> usize {
     let is_selected = |at: &usize| {
         let request = window.get(*at);

@@ -31,8 +31,7 @@ struct Progress {
 }
 
 impl Shard {
-    /// Outside of units: runs the parts of a store unless another shard has latched it. Returns
-    /// whether it ran them.
+    /// Runs the batch parts queued for a store. Returns false if another shard holds its latch. No command may be running on this shard.
     pub(crate) fn try_run_parts(&mut self, id: ShardId) -> bool {
         let is_latched = !self.env.is_contended(&[id]) && self.stores.try_latch(id);
         if is_latched {
@@ -42,7 +41,7 @@ impl Shard {
         is_latched
     }
 
-    /// Runs the parts that a latched store has now. Those that come meanwhile are ordered behind the latch's holder.
+    /// Runs the batch parts now queued for a latched store. Parts that arrive meanwhile are ordered after the latch holder's own command.
     #[inline]
     pub(in crate::exec) fn run_parts(&mut self, id: ShardId) {
         let count = self.shared.queues.len(id);
@@ -51,8 +50,8 @@ impl Shard {
         }
     }
 
-    /// Runs the first `count` parts of a store. Leaves a unit that is being prepared as it was,
-    /// except that its time is not before that of the parts.
+    /// Runs the first `count` batch parts queued for a store. The state of the command being prepared is saved and
+    /// restored, but its clock advances to the latest time of those parts.
     #[inline(never)]
     pub(in crate::exec) fn run_first_parts(&mut self, id: ShardId, count: usize) {
         let exec = &mut self.exec;
@@ -165,7 +164,7 @@ impl Shard {
         self.exec.batches.spans = progress.spans;
         self.metrics.settle_stopwatch(&self.env);
         replies.attachments = take(&mut self.exec.attachments);
-        // An abandoned part keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
+        // A part cut short by a shutdown keeps its epoch pinned, so that the other parts of its pipelines never reach the log.
         if !replies.is_abandoned {
             self.serve_after(part, part.steps.len());
             replies.dependencies = self.end_part(id, part.pinned());
@@ -174,7 +173,7 @@ impl Shard {
         part.replies = replies;
     }
 
-    /// Records that a part has committed or never will. The last part of a batch unpins its epoch.
+    /// Records that a batch part has committed or never will. The last part unpins the batch's epoch, which lets it be logged.
     fn unpin_part(&mut self, part: &Part) {
         if let Some(pin) = part.stamp.pin.as_ref().filter(|_| part.needs_pin)
             && pin.missing.fetch_sub(1, SeqCst) == 1
@@ -217,6 +216,7 @@ impl Shard {
                 break;
             }
             let is_short = step.begins_unit && may_evict && self.exceeds_maxmemory_with(id);
+            // Serving blocked clients and evicting overwrite the caller's context, so it is set again afterwards.
             if is_short || (step.begins_unit && self.clients.has_ready_keys()) {
                 limit = take(&mut self.exec.reply_limit);
                 self.serve_after(part, number);
@@ -313,7 +313,8 @@ impl Shard {
             });
         } else {
             if class == Class::Script {
-                // The length of a batch does not tell what its scripts allocate. A transaction is admitted as a whole.
+                // Check memory before each script, since a batch's size does not bound what scripts allocate. Within a
+                // transaction, which is admitted as a whole, there is no check.
                 self.exec.unit.is_out_of_memory = step.share == Share::All
                     && self.exec.unit.is_admitted
                     && self.has_run_out_of_memory(id);

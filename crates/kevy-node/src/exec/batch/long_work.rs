@@ -1,6 +1,7 @@
-//! Announces work that may hold a store for long, so that no batch pins an epoch behind it (decision 0021).
+//! Flags stores that are busy with long-running work, so that no batch queues there while it pins a log epoch (decision 0021).
 //!
-//! Such a pin would keep all later writes out of the log. The batch is handed back instead, and only its own sessions wait.
+//! Such a pin would keep all later writes out of the log. The batch's requests are returned to their sessions instead,
+//! and only those wait.
 
 use super::part::Part;
 use crate::clients::Session;
@@ -11,7 +12,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::resp::Args;
 
 impl Shard {
-    /// Whether the command of this number can take long, while another shard can pin an epoch.
+    /// Whether the command with this table index could stall the log, by running long while another shard's batch pins an epoch.
     #[inline]
     pub(in crate::exec) fn may_delay_pins(&self, index: usize) -> bool {
         self.metrics.grows_with_values(index)
@@ -20,7 +21,7 @@ impl Shard {
             && !self.stores.has_permit()
     }
 
-    /// Announces the planned request if it may take long. Its stores are latched, and it has no place in the order yet.
+    /// Flags the request's stores as busy if it may run long. Call it after latching them, and before running their queued batch work.
     #[inline(never)]
     pub(in crate::exec) fn announce_if_long(
         &mut self,
@@ -28,15 +29,15 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) {
-        // A request that was handed back is not announced. Otherwise pipelines of such requests
-        // would keep each other out of batches for good.
+        // A request returned from a rejected batch sets no flag. Otherwise pipelines of such requests would keep each
+        // other out of batches forever.
         if session.handed_back.is_none() && self.may_take_long(found, args) {
             self.stores.hold_for_long();
         }
     }
 
-    /// Announces a part that is about to run if it may take long. Its sender may have found the
-    /// store latched and could not look at the values.
+    /// Flags a part's store as busy if the part may run long. Its sender may have found the store latched, and so could
+    /// not check the value sizes.
     #[inline(never)]
     pub(super) fn announce_part_if_long(&mut self, part: &Part) {
         let (mut steps, mut keys) = (part.steps.iter(), part.keys(&part.stamp.input));

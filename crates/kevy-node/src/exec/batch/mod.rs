@@ -47,10 +47,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A batch whose cost per store reaches this is submitted without waiting for the other connections of the turn.
+/// A batch is submitted without waiting for more connections once its cost per store reaches this many key lookups.
 const FULL_COST: usize = 128;
-/// With this many connections to read, a turn collects their single requests in common batches.
-/// Fewer give no part worth sending.
+/// With at least this many readable connections, even unpipelined requests are batched together. With fewer, the parts
+/// are too small to be worth sending.
 const MANY_CONNECTIONS: usize = 64;
 /// Replaces `MANY_CONNECTIONS` if some active shards accept no connections.
 const MANY_BESIDE_COMPUTE_ONLY: usize = 16;
@@ -68,14 +68,14 @@ pub(crate) type Queues = queues::Queues<Box<Part>>;
 #[derive(Debug, Default)]
 pub struct Pipelines(Box<Part>);
 
-// The type was released as unwind safe, and a host cannot reach the lock of its ticket.
+// The released type was unwind safe, and must stay so. That is harmless, since a host cannot reach the mutex inside.
 impl std::panic::UnwindSafe for Pipelines {}
 impl std::panic::RefUnwindSafe for Pipelines {}
 
 /// The batches of one shard's sessions. A session is in one of them at most.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    /// The batch that is being filled. It is not empty, and has no place in the order yet.
+    /// The batch that is being filled. It is never empty, and is not queued at the stores yet.
     open: Option<Batch>,
     /// The batches that still wait for a part. The last is not `None`.
     submitted: Vec<Option<Batch>>,
@@ -88,16 +88,15 @@ pub(super) struct Batches {
     expects_more: bool,
     /// So many connections are readable that even single requests join the open batch.
     is_gathering: bool,
-    /// With many active shards: the pipeline length at which the readable connections together fill
-    /// the parts.
+    /// The shortest pipeline worth batching, given the number of readable connections. Set only while many shards are active.
     filling_requests: Option<usize>,
     /// There are fewer cores than shards, so passing work to another shard gains nothing.
     shares_cores: bool,
-    /// Until then pipelines of unconfined scripts go to shard 0.
+    /// Until this time, pipelines of scripts that may use undeclared keys are sent to shard 0.
     delegates_until: Instant,
     /// Why the requests of the current lookahead window are not batched.
     pub(super) route: Route,
-    /// The version of the scripts before the last requests were selected.
+    /// The version of the script cache, read before requests were last selected for batching.
     script_version: u64,
     /// Scratch buffers, kept to reuse their allocations.
     positions: Vec<usize>,
@@ -107,7 +106,7 @@ pub(super) struct Batches {
 /// Requests of several sessions.
 #[derive(Debug, Default)]
 struct Batch {
-    /// The requests as they arrived: in `buffer` while it is open, then in `input`.
+    /// The raw requests: in `buffer` while the batch is open, then in `input`.
     buffer: BytesMut,
     input: Bytes,
     pipelines: Vec<Pipeline>,
@@ -120,7 +119,7 @@ struct Batch {
     stores: Vec<ShardId>,
     /// How many parts have not returned yet.
     missing: usize,
-    /// What the batch costs beyond one lookup for each request.
+    /// The batch's estimated cost in key lookups, beyond one for each request.
     extra_cost: usize,
     /// The batch has a request that is refused at `maxmemory`.
     grows: bool,
@@ -136,7 +135,7 @@ struct Pipeline {
     connection: ConnectionId,
     /// The one number that all of the pipeline's replies share in the session's reply order.
     reply_number: u64,
-    /// If the session tracks keys: the fence before those replies.
+    /// For a tracking client: the fence that holds the pipeline's replies until earlier invalidations have arrived.
     fence: Option<u64>,
     /// Whether the pipeline has a write. Only scopes need this.
     has_written: bool,
@@ -148,7 +147,7 @@ struct Pipeline {
     /// How many of the pipeline's parts have not run.
     missing: usize,
     scopes: ScopeSet,
-    /// How many of its units have several stores.
+    /// How many of the pipeline's commands and transactions span several stores.
     wide_units: u64,
     /// The pipeline reached its size limit, so the session continues in the next turn.
     is_cut: bool,
@@ -156,7 +155,7 @@ struct Pipeline {
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
-    /// Where it begins in the input.
+    /// The request's offset in the batch's input.
     start: u32,
     /// The command's number in the command table.
     index: u16,
@@ -194,12 +193,12 @@ impl Batch {
 }
 
 impl Batches {
-    /// Frees the room that a request with many keys has taken.
+    /// Frees the scratch buffers, which a request with many keys may have grown.
     pub(super) fn release_buffers(&mut self) {
         (self.positions, self.spans) = (Vec::new(), Vec::new());
     }
 
-    /// Takes the open batch, to which nothing is added any more.
+    /// Removes the open batch and freezes its input.
     fn close(&mut self) -> Option<Batch> {
         let mut batch = self.open.take()?;
         batch.input = batch.buffer.split().freeze();
@@ -207,7 +206,7 @@ impl Batches {
         Some(batch)
     }
 
-    /// The first place among the submitted batches that is empty, or behind the last.
+    /// The first free index in `submitted`, or its length if it is full.
     fn next_place(&self) -> usize {
         self.submitted
             .iter()
@@ -287,7 +286,7 @@ impl Shard {
         self.exec.batches.is_gathering
     }
 
-    /// Whether so many shards are active that one which holds many latches at once would hold up others all the time.
+    /// Whether so many shards are active that holding many latches at once would constantly block other shards.
     #[inline]
     pub(in crate::exec) fn has_many_active(&self) -> bool {
         self.exec.batches.filling_requests.is_some()
@@ -299,7 +298,7 @@ impl Shard {
         !self.exec.batches.submitted.is_empty()
     }
 
-    /// Whether a session has come out of a batch, and is still to run its input.
+    /// Whether a session's batch has finished, but the session has not resumed yet.
     pub(in crate::exec) fn is_released(&self, slot: Slot) -> bool {
         self.exec.batches.released.contains(&slot)
     }
@@ -317,7 +316,7 @@ impl Shard {
         batches.open.is_some() || !batches.returned.is_empty() || !batches.released.is_empty()
     }
 
-    /// Takes one step; false if there is none to take.
+    /// Handles one finished part, resumes one session or submits the open batch. Returns false if there is nothing to do.
     #[inline(never)]
     pub(crate) fn advance_batches(&mut self) -> bool {
         let batches = &mut self.exec.batches;

@@ -1,4 +1,5 @@
-//! Runs the steps of a part with a ticket, so that each piece of their mail has its position in the batch (decision 0007).
+//! Runs batched commands whose notifications or invalidations must be ordered, and tags each with its position in the
+//! batch (decision 0007).
 
 use super::part::{Caller, Part, Replies, Step};
 use crate::clients::notifies;
@@ -52,8 +53,8 @@ impl Shard {
         }
     }
 
-    /// Runs one store's share of a command such as `DEL` key by key, so that its mail can be interleaved with that of
-    /// other stores in key order.
+    /// Runs one store's share of a command such as `DEL` key by key, so that its notifications can be merged with those
+    /// of other stores in argument order.
     fn run_key_by_key(
         &mut self,
         id: ShardId,
@@ -98,7 +99,8 @@ impl Shard {
         }
     }
 
-    /// Serves the clients that the first `steps` of a part have unblocked. Their mail follows that of the whole unit, in all stores.
+    /// Serves the clients that the first `steps` commands of a part have unblocked. Their output is ordered after all
+    /// notifications of the unblocking command or transaction, in all stores.
     pub(super) fn serve_after(&mut self, part: &Part, steps: usize) {
         if let Some(last) = part.steps[..steps]
             .last()

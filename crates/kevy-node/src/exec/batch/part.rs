@@ -44,7 +44,7 @@ pub(crate) struct Part {
     pub(super) writes: bool,
     /// The part's pipelines also have requests in other parts, so it cannot be refused alone.
     pub(super) has_shares: bool,
-    /// One of its pipelines writes and has several stores, whose parts must commit in one epoch.
+    /// Whether one of the part's pipelines writes and spans several stores, so that its parts must commit in the same log epoch.
     pub(super) needs_pin: bool,
     pub(super) replies: Replies,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Part {
 /// Internal work that a part does in place of client requests.
 #[derive(Debug)]
 pub(super) enum InternalWork {
-    /// The part marks a cut for the replicas of Redis.
+    /// Moves the store's buffered commits to the stream for Redis replicas.
     Cut,
     Replay(Box<Replay>),
 }
@@ -61,22 +61,23 @@ pub(super) enum InternalWork {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stamp {
     pub(super) sender: ShardId,
-    /// The batch's place in the sender's table.
+    /// The batch's index in the sender's table of submitted batches.
     pub(super) batch: usize,
     /// The requests, as they arrived.
     pub(super) input: Bytes,
     pub(super) unix: UnixMillis,
-    /// The epoch that is pinned for the parts that need one.
+    /// The commit epoch for the parts that must be logged together.
     pub(super) pin: Option<Arc<Pin>>,
-    /// Set if some client can observe the order of the batch's mail.
+    /// Orders the batch's notifications and invalidations. Set only if some client can observe their order.
     pub(super) ticket: Option<Arc<Ticket>>,
-    /// As [`Dependencies::view`].
+    /// The version of the scope assignment under which the batch was admitted; see [`Dependencies::view`].
     pub(super) view: Option<u64>,
     /// The batch's recall flag: once it is set, no further delegated script begins.
     pub(super) recall: Option<Arc<AtomicBool>>,
 }
 
-/// One pin for all parts of a batch, so that they write to no counter of the whole process.
+/// Keeps a commit epoch from being logged until a batch has committed. The parts share one pin, so that they need not
+/// update a process-wide counter.
 #[derive(Debug)]
 pub(super) struct Pin {
     pub(super) epoch: u64,
@@ -93,7 +94,8 @@ pub(super) struct Step {
     pub(super) index: u16,
     pub(super) arguments: u16,
     pub(super) share: Share,
-    /// The step begins a unit, so blocked clients may be served and keys evicted before it.
+    /// Whether the step starts a standalone command or a transaction. Only before such a step may blocked clients be
+    /// served or keys evicted.
     pub(super) begins_unit: bool,
 }
 
@@ -137,17 +139,17 @@ impl Argument {
     }
 }
 
-/// Whether a step is a whole unit or a piece of one.
+/// Whether a step is a whole standalone command, or a fragment of a transaction or of a split multi-key command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Share {
     All,
-    /// A command of a transaction, or the share of a request that has its first key.
+    /// A command of a transaction, or the fragment of a split command that has its first key.
     First,
-    /// Another share of a request. It does not count as a call.
+    /// A later fragment of a split command. It does not count as a call in the statistics.
     Further,
 }
 
-/// The session of consecutive steps.
+/// The state of the session that sent a run of consecutive steps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     /// The number of its pipeline in the batch.
@@ -172,11 +174,11 @@ pub(super) struct Replies {
     pub(super) ends: Vec<usize>,
     pub(super) attachments: Vec<Attachment>,
     pub(super) dependencies: Dependencies,
-    /// The requests that did not run, by their starts.
+    /// The input offsets of the requests that were refused.
     pub(super) refused: Vec<u32>,
-    /// The requests for the slow log: their starts and durations.
+    /// The input offsets and durations of the requests for the slow log.
     pub(super) slow: Vec<(u32, Duration)>,
-    /// The pipelines whose replies were cut at their output limit.
+    /// The pipelines whose replies were truncated at their output limit.
     pub(super) overflowed: Vec<usize>,
 }
 
@@ -200,8 +202,8 @@ impl Part {
             .map(|pin| pin.epoch)
     }
 
-    /// Whether the part counts as long work for its store as soon as it is queued. One that pins an epoch does not,
-    /// since further pins add no delay.
+    /// Whether queueing the part flags its store as busy with long work. A part that pins an epoch does not: it delays
+    /// the log anyway, so further pins add no delay.
     pub(super) fn is_long_work(&self) -> bool {
         self.may_take_long && !self.needs_pin
     }
@@ -225,7 +227,7 @@ impl Part {
             .map(|span| &input[span.start..][..span.length])
     }
 
-    /// Empties it, and keeps its buffers.
+    /// Empties the part, keeping its buffers for reuse.
     pub(super) fn clear(&mut self) {
         self.stamp = Stamp::default();
         self.arguments.clear();
@@ -256,7 +258,7 @@ impl Replies {
     }
 }
 
-/// Reads each cache line of what another core has written. Done at once, the misses overlap.
+/// Prefetches data written by another core by reading each cache line. In one tight loop the cache misses overlap.
 pub(super) fn fetch<T: Copy>(items: &[T]) {
     const LINE_BYTES: usize = 64;
     for item in items.iter().step_by(LINE_BYTES / size_of::<T>()) {

@@ -1,7 +1,7 @@
-//! One queue for each store, with the parts that have their place in the order and have not run.
+//! One queue for each store, holding the batch parts whose execution order is fixed but which have not run yet.
 //!
-//! Only the holder of a store's latch takes parts out, and it runs those that it finds before anything else. So a queued part
-//! counts as done: nobody can see its store without it. `tests/queue_model.rs` compiles this file against loom.
+//! Only the holder of a store's latch dequeues parts, and it runs them before anything else. So a queued part is logically done: no
+//! command can see the store without its effects. `tests/queue_model.rs` compiles this file against loom.
 
 use super::sync::{AtomicUsize, Mutex, MutexGuard};
 use crossbeam_utils::CachePadded;
@@ -41,8 +41,8 @@ impl<T> Queues<T> {
         stores.iter().any(|store| self.len(*store) > 0)
     }
 
-    /// How many parts of each of these latched stores precede a unit on them. For several stores that takes the permit: a batch
-    /// could otherwise come between two counts, and run in only the second store.
+    /// Counts the queued parts of each latched store that must run before the caller's command. Several stores need the permit: otherwise
+    /// a batch could arrive between two counts and run in only one store. Returns `None` if `try_permit` fails.
     pub(crate) fn cut(
         &self,
         stores: &[ShardId],
@@ -56,11 +56,10 @@ impl<T> Queues<T> {
         })
     }
 
-    /// Adds a part for each of `stores`. None can be taken before all are there.
+    /// Atomically queues one part for each of `stores`: none can be dequeued before all are queued.
     ///
-    /// `parts` is called once every queue counts its part. Whoever has missed the batch has therefore looked earlier, and has
-    /// an earlier time than the one that `parts` reads.
-    /// If it returns no parts, the batch is withdrawn.
+    /// `parts` is called after every queue's length is raised. So a command that missed the batch checked its queue earlier, and its
+    /// timestamp is no later than the one that `parts` reads. If `parts` yields nothing, the batch is withdrawn.
     pub(super) fn push_all<I: Iterator<Item = T>>(
         &self,
         stores: &[ShardId],
@@ -98,7 +97,7 @@ impl<T> Queues<T> {
         Some(part)
     }
 
-    /// What `look` returns for the oldest part for which it returns anything.
+    /// Returns the first `Some` that `look` yields for the store's queued parts, oldest first.
     pub(super) fn find<R>(&self, store: ShardId, look: impl FnMut(&T) -> Option<R>) -> Option<R> {
         self.lock(store).iter().find_map(look)
     }

@@ -1,7 +1,7 @@
 //! Applies logged effects on all cores: at the start, in a full sync or a reload, and from a primary's stream.
 //!
-//! Shard 0 sorts the effects by their keys, and queues each store's share as a part. A queued part counts as done, so readers see a
-//! batch of entries whole. An effect that needs keys of several stores is applied with all of them latched.
+//! Shard 0 groups the effects by store and queues each group as a batch part. Queued parts run before any read, so readers see a batch of
+//! entries atomically. An effect that needs keys of several stores is applied with all of them latched.
 
 use super::part::{InternalWork, Part};
 use super::submit::OWNER_COST;
@@ -25,21 +25,21 @@ use std::sync::atomic::Ordering::SeqCst;
 
 /// How many parts may wait for one store. Beyond that shard 0 helps to apply them.
 const QUEUED_REPLAYS: usize = 4;
-/// From this length on an effect is applied where it lies, and is not copied into a part.
+/// An effect of at least this size is applied in place instead of being copied to a store's queue.
 const LONG_EFFECT_BYTES: usize = 256 * 1024;
 
-/// What effects are applied to.
+/// The keyspace that replayed effects are applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     /// The live keys during the start, when no client reads them yet.
     Start,
     /// A second keyspace that will replace the live one.
     Beside(Replacement),
-    /// The keys of a replica. Their readers wait for this epoch, and their observers are told.
+    /// The live keys of a replica. Reads wait for this log epoch, and watching, tracking and blocked clients are notified.
     Stream(u64),
 }
 
-/// One store's share of some entries.
+/// The effects of some log entries that belong to one store.
 #[derive(Debug)]
 pub(super) struct Replay {
     target: Target,
@@ -107,11 +107,11 @@ impl Sorter {
 }
 
 impl Shard {
-    /// Sorts effects that nobody reads yet, or applies them. [`Shard::queue_sorted`] must follow.
+    /// Groups loaded effects by store, or applies them directly. [`Shard::queue_sorted`] must follow.
     pub(crate) fn sort_effects(&mut self, sorter: &mut Sorter, requests: &Requests<'_>) {
         let (map, target) = (self.env.map(), sorter.target);
         if map.shards() == 1 {
-            // A single store needs no sorting, and skips what concerns the libraries.
+            // One store needs no grouping. Its replay skips `FUNCTION` effects, so those are applied here.
             requests.for_each(|effect| {
                 if target == Target::Start && changes_libraries(effect) {
                     self.replay_libraries(target, effect);
@@ -139,7 +139,7 @@ impl Shard {
         });
     }
 
-    /// Gives the sorted effects to their stores. Leaves no latch held.
+    /// Queues the grouped effects at their stores. Leaves no latch held.
     pub(crate) fn queue_sorted(&mut self, sorter: &mut Sorter) {
         self.take_permit();
         let shares = self.push_sorted(sorter);
@@ -154,12 +154,12 @@ impl Shard {
                 );
                 self.stores.release();
             }
-            // Even one compressed block is worth waking its owner for.
+            // Even the effects of one compressed block justify waking the store's shard.
             self.env.wake(id);
         }
     }
 
-    /// Queues the shares as one batch, under the permit. Returns their stores and their numbers of effects.
+    /// Queues the grouped effects as one batch, under the permit. Returns each store's effect count.
     fn push_sorted(&mut self, sorter: &mut Sorter) -> SmallVec<[(ShardId, u64); 8]> {
         let all = (0..).map(ShardId).zip(&sorter.by_store);
         let shares: SmallVec<_> = all
@@ -191,8 +191,8 @@ impl Shard {
         shares
     }
 
-    /// Applies the small shares here, and wakes the owners of the others. This shard's own share waits until they have been told.
-    /// While a replica `keeps_up`, an inactive owner sleeps on: readers would wait for it, and for keys in its core's cache.
+    /// Applies small groups of effects here, and wakes the owning shards for the rest. Shard 0's own group runs later. While the replica
+    /// `keeps_up`, inactive shards stay asleep: readers would wait for them, and for keys cached on their cores.
     fn start_replays(&mut self, shares: &[(ShardId, u64)], keeps_up: bool) {
         for &(id, count) in shares.iter().filter(|(id, _)| *id != ShardId(0)) {
             let is_small = count < OWNER_COST as u64 && !self.env.forces_batch();
@@ -203,7 +203,7 @@ impl Shard {
         }
     }
 
-    /// Takes what is needed to apply entries of the primary, unless a slow command or a reload is in the way.
+    /// Takes the locks needed to apply the primary's entries. Returns false during a slow command or a reload.
     pub(crate) fn prepare_for_entries(
         &mut self,
         sorter: &mut Sorter,
@@ -240,7 +240,7 @@ impl Shard {
         is_ready && !self.stores.is_store_claimed()
     }
 
-    /// Applies entries that [`Shard::prepare_for_entries`] has prepared for, and that are logged in `epoch`. Leaves no latch held.
+    /// Applies entries logged in `epoch`, after [`Shard::prepare_for_entries`]. Leaves no latch held.
     pub(crate) fn apply_entries(&mut self, mut sorter: Sorter, entries: &[Incoming], epoch: u64) {
         sorter.target = Target::Stream(epoch);
         if !self.stores.is_exclusive() {
@@ -275,8 +275,8 @@ impl Shard {
         self.stores.release();
     }
 
-    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] tells the observers later, because a label may still
-    /// rename the effect's event.
+    /// Applies one effect while all stores are latched. [`Shard::announce_routed`] notifies clients later, because a
+    /// following label record may still rename the effect's keyspace event.
     fn apply_routed(&mut self, route: Route, target: Target, effect: Args<'_>, encoded: &[u8]) {
         let (map, requests) = (self.env.map(), Requests::encoded(1, encoded));
         match route {
@@ -310,7 +310,7 @@ impl Shard {
         }
     }
 
-    /// Tells the observers of all stores what [`Shard::apply_routed`] has done.
+    /// Notifies clients of the changes that [`Shard::apply_routed`] has made in any store.
     fn announce_routed(&mut self, target: Target) {
         if matches!(target, Target::Stream(_)) {
             for id in self.env.all_shards() {
@@ -321,7 +321,7 @@ impl Shard {
         }
     }
 
-    /// Runs a part. Its store is latched.
+    /// Applies one queued group of effects to its latched store.
     pub(super) fn run_replay(&mut self, id: ShardId, replay: &Replay) -> Dependencies {
         // As within an entry, the events of one store follow those of the store before it.
         self.clients.advance_position(id.0.into());
@@ -330,7 +330,7 @@ impl Shard {
         self.end_part(id, None)
     }
 
-    /// Applies effects to a latched store, and tells its observers.
+    /// Applies effects to a latched store. For the primary's stream, it also notifies clients of the changes.
     fn apply_effects(&mut self, id: ShardId, target: Target, requests: &Requests<'_>) {
         self.carry_out_effects(id, target, requests);
         if matches!(target, Target::Stream(_)) {
@@ -358,7 +358,7 @@ impl Shard {
         }
     }
 
-    /// Returns the name of the first effect that has failed.
+    /// Applies effects from the primary's stream. The error is the command name of the first one that failed.
     fn carry_out_received(
         &mut self,
         id: ShardId,
@@ -368,7 +368,7 @@ impl Shard {
         let is_lending = self.stores.is_exclusive() && self.shards() > 1;
         let (store, effects) = self.stores.with_effects(id);
         effects.want(store.is_observed() || is_lending);
-        // Clients cannot see a piece of a staged value, so their reads need not wait for its epoch.
+        // A chunk of a large value under a hidden key is invisible, so reads need not wait for its epoch.
         if !is_hidden_piece(*requests) {
             store.log.show(epoch);
         }
@@ -392,7 +392,7 @@ impl Shard {
         applied
     }
 
-    /// Returns whether the store has to apply the effect.
+    /// Prepares for a flush or swap, or applies a `FUNCTION` effect. Returns whether the store must still apply it.
     #[cold]
     fn prepare_for_keyless(&mut self, id: ShardId, epoch: u64, effect: Args<'_>) -> bool {
         if changes_libraries(effect) {
@@ -401,7 +401,7 @@ impl Shard {
         }
         let store = self.stores.get(id);
         store.prepare_for_flush(self.env.now());
-        // Only observers read the effects that a replica emits.
+        // The compact scoped form is safe here: a replica's own effects only serve to notify clients.
         store.keyspace.allow_scoped_effects(true);
         if id == ShardId(0) {
             self.clients.invalidate_all_caches(&self.env);
@@ -441,7 +441,7 @@ impl Shard {
         request
     }
 
-    /// Applies all that is queued, and returns how many keys `target` has then, or the request that has failed. All stores stay latched.
+    /// Drains all queues. Returns `target`'s key count, or the request that failed. All stores stay latched.
     pub(crate) fn finish_replays(&mut self, target: Target) -> Result<u64, String> {
         self.latch_all();
         let ids = self.env.all_shards();
@@ -451,7 +451,7 @@ impl Shard {
         self.take_replay_fault(target).map_or(Ok(keys as u64), Err)
     }
 
-    /// Gives every store an empty keyspace beside its own. All stores stay latched.
+    /// Creates an empty replacement keyspace in every store. All stores stay latched.
     pub(crate) fn begin_replacements(&mut self, why: Replacement) {
         self.latch_all();
         self.take_replay_fault(Target::Beside(why));
@@ -486,7 +486,7 @@ fn apply_received(
 ) -> bool {
     let (store, effects) = stores.with_effects(id);
     if store.keyspace.has_stagings() {
-        // These staged renames are left from this node's time as the primary.
+        // Large renames that were in progress while this node was the primary must still see key changes.
         store.keyspace.note_for_stagings(effect);
     }
     let (database, request) = split_effect(effect);

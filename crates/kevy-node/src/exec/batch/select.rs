@@ -18,7 +18,7 @@ use kevy_proto::resp::{Args, Decoder};
 
 /// A shorter pipeline is quicker to run directly.
 pub(super) const FEWEST_REQUESTS: usize = 8;
-/// A longer request runs where it has arrived: copying it costs as much as running it.
+/// A longer request is not batched, since copying it costs as much as running it.
 pub(super) const LONGEST_REQUEST_BYTES: usize = 16 * 1024;
 
 impl Shard {
@@ -61,7 +61,7 @@ impl Shard {
         }
     }
 
-    /// Puts the requests at the front of a new window into a batch, if that pays. Returns where they end in `input`.
+    /// Batches the leading requests of the parsed window, if that is worthwhile. Returns the offset in `input` where they end.
     #[inline]
     pub(in crate::exec) fn batch_window(
         &mut self,
@@ -86,7 +86,7 @@ impl Shard {
                 && self.begins_with_compute_only(window));
         let filling = self.exec.batches.filling_requests;
         let shortest = match filling {
-            // The length of a pipeline is not known beyond its first window.
+            // Only `BATCH_KEYS` requests are parsed ahead, so a longer pipeline cannot be recognized.
             Some(requests) => requests.min(BATCH_KEYS),
             None if self.is_gathering() => 1,
             None => FEWEST_REQUESTS,
@@ -103,7 +103,7 @@ impl Shard {
         }
         let fewest = match window.len() {
             _ if is_forced => 1,
-            // Giving the latches up would cost more than a few requests gain.
+            // Batching would release the latches that this shard holds, which costs more than it saves on a few requests.
             all if self.stores.has_permit() => all.max(FEWEST_REQUESTS),
             all if self.is_gathering() || filling.is_some() => all.min(FEWEST_REQUESTS),
             _ => FEWEST_REQUESTS,
@@ -130,7 +130,7 @@ impl Shard {
         store.is_some_and(|store| store.0 >= self.env.settings().accepting_shards())
     }
 
-    /// How many requests at the front of the window can run in a batch. Finds the store of each that has only one.
+    /// Counts the leading requests of the window that can run in a batch, and records the store of each single-store request.
     pub(in crate::exec) fn select_requests(
         &mut self,
         session: &Session,
@@ -140,14 +140,14 @@ impl Shard {
         self.exec.batches.script_version = self.scripts.version();
         let checks_keys =
             matches!(session.peer.door, ConnectionKind::Shard(_)) || self.env.has_scopes();
-        // The invalidations of a session's own writes lie between its replies.
+        // A tracking client's writes are not batched, because their invalidations must be interleaved with its replies.
         let (allowed, tracks) = (self.allowed(), session.tracking.is_some());
         let takes_any_read = allowed.includes(false) && !checks_keys;
         let takes_any_write = takes_any_read
             && allowed == Allowed::Writes
             && !tracks
             && !self.stores.ordered_keys().any();
-        // Under `maxmemory` a batch is admitted by its length.
+        // Under `maxmemory`, a batch's growth is estimated from its size in bytes. So requests that may allocate far more are excluded.
         let is_limited = self.env.settings().server.maxmemory > 0;
         let is_long = |request: &Decoded| request.end - request.start > LONGEST_REQUEST_BYTES;
         let takes_any_key = |request: &Decoded| {
@@ -223,12 +223,14 @@ impl Shard {
         if analysis.confinement != Confinement::Keys || !self.locate_request(window, at, input) {
             return Some(Route::Script);
         }
-        // Parts could not refuse what follows a large allocation in the order of the pipeline, nor refuse a transaction at all.
+        // Parts run in parallel, so they could not return `OOM` for exactly the requests after a large allocation. Nor
+        // can they refuse a transaction.
         ((analysis.may_amplify || is_in_multi) && self.may_run_out_of_memory())
             .then_some(Route::Memory)
     }
 
-    /// Whether no key is redirected, forwarded, refused by its scope, or awaited by a client that a part cannot serve.
+    /// Whether the keys allow batching: none is redirected, forwarded or refused by its scope, and no written key has a
+    /// blocked client that needs cross-store locks.
     fn admits_keys(
         &mut self,
         session: &Session,
@@ -250,7 +252,7 @@ impl Shard {
         })
     }
 
-    /// False if the request needs keys of several stores together.
+    /// Records the one store that holds all keys of a request. Returns false if there is no such store.
     fn locate_request(&mut self, window: &mut Window, at: usize, input: &[u8]) -> bool {
         let (request, args) = (window.get(at), window.args(at, input));
         let command = request.command();

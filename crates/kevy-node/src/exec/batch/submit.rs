@@ -1,4 +1,4 @@
-//! Gives the open batch its place in the order, or gives its requests back to their sessions.
+//! Admits the open batch and queues it at its stores, or returns its requests to their sessions.
 
 use super::Batch;
 use super::part::Pin;
@@ -16,11 +16,11 @@ use std::sync::atomic::AtomicUsize;
 
 /// How many parts may wait for one store. Further requests wait in their sessions, which are then no longer read.
 pub(super) const QUEUED_PARTS: usize = 1024;
-/// From this cost on a part is worth waking its owner for.
+/// The lowest cost, in key lookups, at which a part is worth waking its store's shard for.
 pub(super) const OWNER_COST: usize = 48;
 /// The estimated growth of memory for each byte of requests.
 const GROWTH_PER_BYTE: u64 = 16;
-/// Scripts that could exhaust the memory run in batches only while this part of `maxmemory` is free.
+/// Scripts that could exhaust the memory run in batches only while `maxmemory` divided by this number is free.
 const SCRIPT_ROOM_PART: u64 = 16;
 
 impl Shard {
@@ -69,7 +69,7 @@ impl Shard {
         self.has_room_for(bytes) || self.may_evict_in_parts()
     }
 
-    /// Whether all of its requests may run. The permit is shared, so no other shard can change that.
+    /// Whether all requests of the batch may run. The caller holds the permit in shared mode, so no other shard can change the answer.
     fn admits_batch(&mut self, batch: &Batch) -> bool {
         self.stores.refresh_admission();
         let writers = batch.parts().filter(|part| part.writes).count();
@@ -83,7 +83,7 @@ impl Shard {
                 .all(|part| self.admits_part(part, &batch.input))
     }
 
-    /// Whether nothing holds requests back or watches them one by one.
+    /// Whether batching is possible: there is no closed store, pause, monitor or slow script.
     pub(super) fn admits_batches(&self) -> bool {
         !(self.is_closed()
             || self.clients.has_pause()
@@ -98,7 +98,8 @@ impl Shard {
             && !(part.writes && ordered.any() && part.keys(input).any(is_awaited))
     }
 
-    /// Queues the parts of a batch. False if its pinned epoch would make all writes wait for long work.
+    /// Queues the parts of a batch. Returns false if it would pin a log epoch while waiting for long-running work,
+    /// which would stall all writes.
     fn enqueue(&mut self, batch: &mut Batch) -> bool {
         let pins = batch.parts().filter(|part| part.needs_pin).count()
             * usize::from(self.durability.has_log());
@@ -112,7 +113,7 @@ impl Shard {
         } = batch;
         let (mut is_admitted, shard, stores) = (false, &*self, &*stores);
         self.shared.queues.push_all(stores, || {
-            // Long work that is announced after this check sees the batch in the queue, and runs it first.
+            // A slow command that flags its store after this check finds the batch in the queue, and runs it first.
             let mut all = stores.iter().filter_map(|id| parts[id.index()].as_ref());
             is_admitted = pins == 0
                 || !all.any(|part| part.needs_pin && shard.stores.has_long_work(part.store));
@@ -164,7 +165,8 @@ impl Shard {
             || self.env.is_mutant(Mutation::HalfVisibleBatch)
     }
 
-    /// Runs the small parts of other stores and those of inactive shards, and wakes the owners of the rest. This shard's own part waits until they have been told.
+    /// Runs the small parts of other stores and the parts of inactive shards, and wakes the owning shards for the rest.
+    /// This shard's own part runs only after those wake-ups are sent.
     fn start_parts(&mut self, costs: &[(ShardId, usize, bool)]) {
         let (own, mut has_woken) = (self.env.id(), false);
         for &(store, cost, is_slow) in costs.iter().filter(|(store, ..)| *store != own) {
@@ -190,8 +192,7 @@ impl Shard {
         }
     }
 
-    /// Returns a batch's requests to their sessions, which run them one by one, which gives each
-    /// its own refusal or wait.
+    /// Returns a batch's requests to their sessions to run one by one, so that each can be refused or wait individually.
     #[cold]
     pub(super) fn hand_back(&mut self, batch: Batch) {
         self.hand_back_for(batch, Route::Refused);
@@ -217,7 +218,7 @@ impl Shard {
         self.exec.batches.recycle(batch);
     }
 
-    /// Returns once all requests that this shard has taken have run, or are back with their sessions.
+    /// Blocks until all of this shard's batched requests have run or were returned to their sessions.
     pub(crate) fn finish_batches(&mut self) {
         self.submit_batch();
         for store in self.awaited_stores() {

@@ -1,4 +1,4 @@
-//! `REPLCONF`, `SYNC` as far as backups by `redis-cli` and `kevy backup` use it, and `PSYNC` for replicas of Redis.
+//! `REPLCONF`, the subset of `SYNC` that backups by `redis-cli` and `kevy backup` use, and `PSYNC` for Redis replicas.
 
 mod psync;
 mod stream;
@@ -24,7 +24,7 @@ const HOST_BYTES: usize = 255;
 const NO_COPY: ErrorReply =
     ErrorReply::text("NOMASTERLINK Can't SYNC while not connected with my master");
 
-/// The commands of this family.
+/// The command table entries for `REPLCONF`, `SYNC` and `PSYNC`.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "replconf",
@@ -132,7 +132,7 @@ fn configure(
     ok(session, out)
 }
 
-/// The host becomes part of a row of `INFO`, whose separators it must not contain.
+/// Validates the host of `REPLCONF ip-address`. It appears in an `INFO` line, so it must not contain that line's separators.
 fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
     let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b",=".contains(byte);
     let is_host = (1..=HOST_BYTES).contains(&value.len()) && value.iter().all(is_plain);
@@ -141,10 +141,10 @@ fn announced_host(value: &[u8]) -> Result<Box<str>, ErrorReply> {
     ))
 }
 
-/// Runs as a unit with the permit, so no transaction is half done, on a replica either.
+/// `SYNC`. It runs with all stores locked, so the dump contains no partial transaction, even on a replica.
 fn sync(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     let role_request = session.sync.clone();
-    // A client that has introduced itself as a replica expects a stream behind the file.
+    // A client that did a replica handshake expects a replication stream after the file, which `SYNC` does not provide.
     if !role_request.is_for_backup && (role_request.knows_mark || role_request.port != 0) {
         return Err(ONLY_BACKUPS);
     }
@@ -219,8 +219,8 @@ impl Shard {
             .or_else(|| self.awaits_first_copy().then_some(NO_COPY))
     }
 
-    /// Refuses a backup of a stale copy, since the file would not show that it lacks writes.
-    /// `kevy backup` recognizes this error by the name of its flag.
+    /// Refuses a backup of stale data, since the file would not show that it lacks writes. `kevy backup` recognizes
+    /// this error by the text `--allow-stale`.
     fn refusal_of_stale_backup(&self) -> Option<ErrorReply> {
         let is_link_down = self.role().is_link_down();
         let reason = self
@@ -250,7 +250,7 @@ impl Shard {
             .any(|member| !member.is_up && writers.contains(&member.id))
     }
 
-    /// Whether this member takes itself for a writer, although the others may have replaced it.
+    /// Whether this member still considers itself a writer, although the others may have replaced it.
     fn is_cut_off(&self) -> bool {
         let Some(view) = self.shared.group.as_ref().map(Group::view) else {
             return false;
@@ -265,7 +265,7 @@ impl Shard {
         }
     }
 
-    /// Whether this replica has no data yet. Its backup would pass for that of an empty primary.
+    /// Whether this replica has no data yet. Its backup would look like that of an empty primary.
     fn awaits_first_copy(&mut self) -> bool {
         self.role().was_never_current()
             && self

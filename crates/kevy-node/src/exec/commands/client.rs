@@ -1,4 +1,4 @@
-//! `CLIENT ...`: what a client says about itself, and asks about others.
+//! The `CLIENT` subcommands, which inspect and control connections.
 
 use super::client_help::CLIENT_HELP;
 use super::replication::cut_links;
@@ -16,7 +16,7 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 const PLAIN: Flags = ALWAYS.with(Flags::NOSCRIPT);
 const ADMIN: Flags = PLAIN.with(Flags::ADMIN);
 
-/// The commands of this family.
+/// The command table entry for `CLIENT`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "client",
     since: "2.4.0",
@@ -300,7 +300,7 @@ fn kill(shard: &mut Shard, session: &mut Session, args: Args<'_>, _: &mut BytesM
     Ok(Outcome::Ask(Query::Kill(filter), finish))
 }
 
-/// The replication links that the last `TYPE` names. They are no sessions, so no id, address or age selects them.
+/// The replication links that the last `TYPE` option selects. They are not sessions, so an id, address or age filter excludes them.
 fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
     if !filter.ids.is_empty()
         || filter.address.is_some()
@@ -312,7 +312,7 @@ fn links_to_kill(filter: &ClientFilter, args: Args<'_>) -> Option<Side> {
     side_of_type(args)
 }
 
-/// Lets `TYPE replica` select the replicas of Redis, which are the only ones that have sessions.
+/// Makes `TYPE replica` select the Redis replicas. kevy replicas have no sessions.
 fn select_replicas(shard: &Shard, filter: &mut ClientFilter, args: Args<'_>) {
     if side_of_type(args) == Some(Side::Replicas) {
         let replicas = shard

@@ -68,7 +68,7 @@ impl Shard {
     }
 }
 
-/// The letters that stand for what a session does, in Redis's order; `N` if there is nothing to say.
+/// The `flags` field of `CLIENT LIST`, in Redis's letter order, or `N` if no flag is set.
 fn flags(session: &Session) -> String {
     let tracking = session.tracking.as_ref();
     let letters = [

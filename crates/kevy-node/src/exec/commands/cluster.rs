@@ -44,7 +44,7 @@ const fn refused(name: &'static str, arity: i32, flags: Flags) -> NodeSpec {
     }
 }
 
-/// The commands of this family.
+/// The command table entries for `CLUSTER`, `READONLY`, `READWRITE` and `ASKING`.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "cluster",
@@ -237,13 +237,14 @@ impl Shard {
         }
     }
 
-    /// Whether the session's port stands for a node that does not own the slot. Tools take any node with keys in a slot for its owner.
+    /// Whether the session's port represents a cluster node that does not own the slot. Such a node must report no keys
+    /// there, or cluster tools treat it as the owner.
     fn is_foreign_slot(&self, session: &Session, slot: u16) -> bool {
         self.is_node_local(session)
             && session.peer.door != ConnectionKind::Shard(self.env.map().owner(slot))
     }
 
-    /// The mode as `HELLO` and `INFO` say it.
+    /// The server mode that `HELLO` and `INFO` report.
     pub(super) fn mode(&self, is_sentinel: bool) -> &'static str {
         if is_sentinel {
             "sentinel"

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use kevy_proto::command::{Flags, Keys, Kind, Tip};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-/// The commands of this family.
+/// The command table entry for `COMMAND`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "command",
     arity: -1,
@@ -96,7 +96,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 .of(Kind::Connection)
 .with(Flags::SENTINEL)];
 
-/// The columns that describe a command, wherever it runs.
+/// The metadata common to engine commands and node commands.
 struct Columns {
     arity: i32,
     flags: Flags,
@@ -129,7 +129,7 @@ impl Columns {
     }
 }
 
-/// Whether a name of the table belongs to a command of its own.
+/// Whether a table entry is a top-level command rather than a subcommand.
 fn is_top_level(named: &Named) -> bool {
     !named.full_name.contains('|')
 }
@@ -154,7 +154,7 @@ fn count(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Byte
     Ok(Outcome::Replied)
 }
 
-/// Finds `get` or `client|id`.
+/// Looks a command up by its full name, such as `get` or `client|id`.
 fn named<'a>(shard: &'a Shard, name: &[u8]) -> Option<&'a Named> {
     shard
         .commands
@@ -194,7 +194,7 @@ fn describe(shard: &Shard, named: &Named, reply: &mut Encoder<'_>) {
     if columns.flags.contains(Flags::MOVABLEKEYS)
         || matches!(columns.keys, Keys::None | Keys::Range { .. })
     {
-        // The row's flags need no addition.
+        // `movablekeys` is either listed already or does not apply.
     } else {
         flags.push("movablekeys");
     }
@@ -280,7 +280,7 @@ fn describe_keys(columns: &Columns, reply: &mut Encoder<'_>) {
     );
 }
 
-/// Opens a key specification, up to the map that says where its keys begin.
+/// Writes the start of a key specification, up to the `spec` of `begin_search`.
 fn describe_begin(kind: &str, access: &[&str], reply: &mut Encoder<'_>) {
     reply.array(1);
     reply.map(3);
@@ -307,7 +307,7 @@ fn describe_find(kind: &str, find: &[(&str, i64)], reply: &mut Encoder<'_>) {
     }
 }
 
-/// Keys that follow a word (`STREAMS`).
+/// Writes the specification of keys that follow a keyword, such as `STREAMS`.
 fn describe_keyword(option: &str, access: &[&str], reply: &mut Encoder<'_>) {
     describe_begin("keyword", access, reply);
     reply.map(2);
@@ -412,7 +412,7 @@ fn list(
 /// The key flags of the first key and of the other keys.
 type Both = [Uses; 2];
 
-/// The keys of the command that stands behind `COMMAND GETKEYS`, and how it uses the first one and the others.
+/// Returns the keys of the command passed to `COMMAND GETKEYS`, with their key flags.
 fn keys_of<'a>(shard: &mut Shard, args: Args<'a>) -> Result<(Vec<&'a [u8]>, Both), ErrorReply> {
     let inner = args.skip(2);
     // The error for a command without keys takes precedence over that for a wrong arity.

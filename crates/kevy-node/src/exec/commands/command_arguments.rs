@@ -1,4 +1,4 @@
-//! The arguments in `COMMAND DOCS`, of which redis-cli makes its hints. The `syntax` of a command has this notation:
+//! The arguments in `COMMAND DOCS`, from which redis-cli builds its hints. The `syntax` of a command has this notation:
 //!
 //! ```text
 //! name  @key  #integer  %double  ~pattern  ^unix-time     a value of that type
@@ -183,7 +183,8 @@ mod tests {
                 differing.push(named.full_name);
             }
         }
-        // A polygon needs no center, so its count is that of a circle without one. Each filter of a client is optional.
+        // Expected exceptions: the `GEOSEARCH` syntax makes the center optional, since a polygon needs none. Every
+        // filter of `CLIENT KILL` is optional too.
         assert_eq!(differing, ["geosearch", "geosearchstore", "client|kill"]);
     }
 

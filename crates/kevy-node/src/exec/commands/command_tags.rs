@@ -1,4 +1,4 @@
-//! The key flags and ACL categories that `COMMAND` derives from a row. Observed on Redis 7.0, Redis 8 and Valkey 9.
+//! The key flags and ACL categories that `COMMAND` derives from a command's metadata. Observed on Redis 7.0, Redis 8 and Valkey 9.
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "most kinds have the default"
@@ -24,7 +24,7 @@ const DELETE: Uses = &["RM", "delete"];
 const CATEGORIES: &str = "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast \
     slow blocking dangerous connection transaction scripting";
 
-/// How a command uses its first key, and the others.
+/// The key flags of a command's first key, and those of its other keys.
 pub(super) fn uses(flags: Flags) -> [Uses; 2] {
     match flags.kind() {
         Kind::Inspect | Kind::Watch => [&["RO"]; 2],
@@ -64,7 +64,7 @@ pub(super) fn uses_of(flags: Flags, args: Args<'_>) -> [Uses; 2] {
     }
 }
 
-/// The ACL categories of a row, each with its `@`. `top` are the flags of its container, or its own.
+/// The ACL categories of a command, each with its `@`. `top` holds the parent command's flags for a subcommand, and otherwise its own.
 pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bool) -> Vec<String> {
     let has = |flag| !is_container && flags.contains(flag);
     let of_group: &[&str] = match (top.kind(), group) {
@@ -83,7 +83,7 @@ pub(super) fn categories(group: &str, flags: Flags, top: Flags, is_container: bo
     let of_flags = [
         (has(Flags::DANGEROUS), "dangerous"),
         (has(Flags::WRITE), "write"),
-        // What a script reads is not known.
+        // Read-only scripts are not in `@read`, because it is unknown what they read.
         (has(Flags::READONLY) && !flags.kind().is_script(), "read"),
         (has(Flags::ADMIN), "admin"),
         (has(Flags::ADMIN), "dangerous"),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn categories_are_those_of_redis() {
+    fn acl_categories_match_redis() {
         for (text, expected) in [
             ("zcard k", "@read @sortedset @fast"),
             ("dbsize", "@keyspace @read @fast"),

@@ -1,4 +1,4 @@
-//! `CONFIG ...`: the settings in force, over the same table that reads `kevy.toml`.
+//! The `CONFIG` subcommands. They use the same settings table as the parser of `kevy.toml`.
 
 use super::{ADMIN, Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
 use crate::base::Env;
@@ -13,7 +13,7 @@ use kevy_proto::command::{Kind, Tip};
 use kevy_proto::ids::ShardId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-/// The commands of this family.
+/// The command table entry for `CONFIG`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "config",
     group: "server",
@@ -94,7 +94,7 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
     // The lock is held to the end, so that a concurrent change on another shard is not overwritten.
     let mut current = shard.env.shared_settings().lock();
     let (mut wanted, own) = (current.clone(), shard.env.settings());
-    // A shard changes these two in its own copy only.
+    // Shards update `aof` and `upstream` only in their own settings, so the shared values may be stale.
     wanted.persistence.aof = own.persistence.aof;
     (wanted.replication.upstream).clone_from(&own.replication.upstream);
     let finish = if wanted.config_set(&arguments)?.contains(&"appendonly") {
@@ -110,7 +110,7 @@ fn set(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> 
     ))
 }
 
-/// Lets shard 0 switch the log once the other settings are in force. If that fails, they are taken back.
+/// Has shard 0 switch the log on or off once the other settings are applied. If that fails, those settings are reverted.
 fn switch_log(shard: &Shard, before: Settings, after: Settings) -> Result<Finish, ErrorReply> {
     let is_on = after.persistence.aof;
     let hindrance = if shard.durability.saving().directory.get().is_none() {
@@ -167,8 +167,8 @@ fn rewrite(
         rewrite_file(shard)?;
         return ok(session, reply);
     }
-    // In a transaction the rewrite waits its turn among the questions, so that it saves the role of
-    // a `REPLICAOF` before it.
+    // In a transaction, a dummy query defers the rewrite until earlier cross-shard commands finish. So it saves the
+    // role set by a preceding `REPLICAOF`.
     let finish = Finish::new(|shard, _, _, reply| match rewrite_file(shard) {
         Ok(()) => reply.ok(),
         Err(error) => reply.error(&error),

@@ -15,7 +15,7 @@ const NO_AUTH: Flags = ALWAYS
     .with(Flags::NO_AUTH)
     .with(Flags::ALLOW_BUSY);
 
-/// The commands of this family.
+/// The command table entries for the connection commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "ping",
@@ -231,7 +231,7 @@ fn select(
     ok(session, reply)
 }
 
-/// The default user has no password, so any will do. There is no other user.
+/// Accepts only the user `default`, with any password.
 fn admit(user: &[u8]) -> Result<(), ErrorReply> {
     if user == b"default" {
         return Ok(());

@@ -18,7 +18,7 @@ const MAX_POPULATION: u64 = 100_000_000;
 /// Longest string of `DEBUG STRINGMATCH-LEN`, and longest value of `DEBUG POPULATE`.
 const LONGEST_TEXT_BYTES: u64 = 64 << 20;
 
-/// The common metadata of commands that reload the data. They claim all keys, so they cannot run within `EXEC`.
+/// The common metadata of commands that reload the data. They wait for a lock on all stores, so they cannot run within `EXEC`.
 const RELOADING: NodeSpec = NodeSpec {
     flags: Flags::ADMIN
         .with(Flags::NOSCRIPT)
@@ -29,7 +29,7 @@ const RELOADING: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands of this family.
+/// The command table entry for `DEBUG`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "debug",
     flags: ADMIN,
@@ -195,8 +195,8 @@ fn populate(
     Ok(Outcome::Replied)
 }
 
-/// `DEBUG RELOAD [MERGE] [NOFLUSH] [NOSAVE]`. What is on disk is always everything, so it makes no difference whether keys in
-/// memory are kept or lose against it.
+/// `DEBUG RELOAD [MERGE] [NOFLUSH] [NOSAVE]`. `MERGE` and `NOFLUSH` are ignored: the snapshot and log hold the whole
+/// dataset, so keeping the keys in memory would give the same result.
 fn reload(shard: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -> Answered {
     let mut saves = true;
     for option in args.iter().skip(2) {

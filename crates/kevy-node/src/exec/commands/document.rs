@@ -1,12 +1,12 @@
-//! What people read about commands, rendered from their rows: `docs/COMMANDS.md`.
+//! Generates `docs/COMMANDS.md` from the command table.
 
 use crate::exec::parse::command_table::{CommandTable, Handler, Named};
 use core::fmt::Write as _;
 use kevy_proto::command::{Placement, Row};
 use std::collections::BTreeMap;
 
-/// The text of `docs/COMMANDS.md`. `compatibility` is that of `docs/COMPATIBILITY.md`: a command that the first cell of one
-/// of its tables names is linked to the section.
+/// Returns the text of `docs/COMMANDS.md`. `compatibility` is the text of `docs/COMPATIBILITY.md`. A command that
+/// appears in the first column of a table there is linked to that table's section.
 pub fn commands_markdown(compatibility: &str) -> String {
     let table = CommandTable::new();
     let differences = Differences::read(compatibility);
@@ -124,8 +124,7 @@ impl<'a> Differences<'a> {
         Self(rows)
     }
 
-    /// Links to the sections that name `command`. Words behind the name of a container name a
-    /// subcommand.
+    /// Returns links to the sections that mention `command`. For a container such as `CLIENT`, mentions of its subcommands do not count.
     fn links(&self, command: &str, is_container: bool) -> String {
         let named = self.0.iter().filter(|(cell, _)| {
             quoted(cell).any(|text| match text.strip_prefix(command) {
@@ -146,7 +145,7 @@ fn quoted(cell: &str) -> impl Iterator<Item = &str> {
     cell.split('`').skip(1).step_by(2)
 }
 
-/// How sites that show Markdown name a heading.
+/// The URL fragment that Markdown renderers generate for a heading.
 fn anchor_of(heading: &str) -> String {
     let kept = |c: &char| c.is_alphanumeric() || *c == ' ' || *c == '-';
     let text: String = heading.to_lowercase().chars().filter(kept).collect();

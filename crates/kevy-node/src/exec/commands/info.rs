@@ -155,7 +155,7 @@ impl Total {
         self.summaries.iter().map(number).sum()
     }
 
-    /// What shards tell about snapshots and the log; nothing, if everything is in memory only.
+    /// The shards' reports on snapshots and the log. Empty if the log is off.
     fn save_reports(&self) -> Vec<SaveReport> {
         let reports = self.summaries.iter().map(|s| s.persistence.clone());
         reports.flatten().collect()
@@ -180,7 +180,7 @@ fn lines(fields: &[(&str, String)]) -> String {
         })
 }
 
-/// A field with the value 0 for each of the `names`, which spaces separate.
+/// Renders a field with the value 0 for each of the space-separated `names`.
 fn zeros(names: &str) -> String {
     let fields = names.split(' ').map(|name| (name, "0".to_owned()));
     lines(&fields.collect::<Vec<_>>())
@@ -238,7 +238,7 @@ fn server(shard: &Shard, total: &Total) -> String {
     ) + &listeners(shard)
 }
 
-/// Redis numbers the kinds of listeners, and leaves out those that are not in use.
+/// Renders the `listenerN` fields. As in Redis, each kind of listener has a fixed number, and unused kinds are omitted.
 fn listeners(shard: &Shard) -> String {
     let server = &shard.env.settings().server;
     let mut fields = Vec::new();

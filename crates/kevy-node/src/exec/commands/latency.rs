@@ -1,4 +1,4 @@
-//! `LATENCY`: what took long, and how long commands take.
+//! The `LATENCY` subcommands: latency spikes and command histograms.
 
 mod graph;
 mod report;
@@ -15,7 +15,7 @@ use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::BTreeSet;
 
-/// The commands of this family.
+/// The command table entry for `LATENCY`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "latency",
     group: "server",
@@ -108,7 +108,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     ..ROW
 }];
 
-/// Asks all shards for their events and hands them to `finish` as one.
+/// Collects the latency events of all shards, merges them, and passes them to `finish`.
 fn ask(finish: impl FnOnce(&Shard, Latencies, &mut Encoder<'_>) + 'static) -> Answered {
     let finish = Finish::new(move |shard, _, answers, reply| {
         let all = observed(answers)
@@ -224,7 +224,7 @@ fn histogram(_: &mut Shard, _: &mut Session, args: Args<'_>, _: &mut BytesMut) -
     ))
 }
 
-/// The histograms of all shards as one.
+/// Merges the histograms of all shards.
 pub(super) fn merged(answers: Vec<Observed>) -> Histograms {
     let mut all = Histograms::default();
     for answer in answers {
@@ -235,7 +235,7 @@ pub(super) fn merged(answers: Vec<Observed>) -> Histograms {
     all
 }
 
-/// The numbers of the commands that are named; of a container, its subcommands. All if none is named.
+/// The table indexes of the named commands and their subcommands, or of all commands if `names` is empty.
 fn chosen(commands: &CommandTable, names: &[String]) -> Vec<usize> {
     if names.is_empty() {
         return (0..commands.all().len()).collect();

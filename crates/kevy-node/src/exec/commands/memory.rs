@@ -1,4 +1,4 @@
-//! `MEMORY`, but for `MEMORY USAGE`, which is the engine's.
+//! The `MEMORY` subcommands, except `MEMORY USAGE`, which the engine implements.
 
 use super::info::Total;
 use super::{Answered, HELP, NodeSpec, Outcome, ROW, help, ok};
@@ -10,7 +10,7 @@ use kevy_proto::command::Tip;
 use kevy_proto::resp::{Args, Encoder};
 use std::collections::BTreeMap;
 
-/// The commands of this family.
+/// The command table entry for `MEMORY`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "memory",
     group: "server",
@@ -75,10 +75,10 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 const EMPTY_BYTES: u64 = 5 << 20;
 const EMPTY: &str = "There is too little data to judge memory use.\n";
 const HEALTHY: &str = "Memory use is near its peak. MEMORY STATS has the figures.\n";
-/// The peak counts as high from this multiple of the used memory on.
+/// `MEMORY DOCTOR` warns if the peak exceeds the used memory by this factor.
 const PEAK_FACTOR: f64 = 1.5;
 
-/// A number of `MEMORY STATS`.
+/// A value in the reply of `MEMORY STATS`.
 enum Figure {
     Whole(u64),
     Ratio(f64),
@@ -128,7 +128,7 @@ impl Counted {
     }
 }
 
-/// The parts of the dataset that the table of keys and the index of deadlines take, for database 0 and each other one with keys.
+/// The bytes of the key table and of the expiry index, for database 0 and every other database with keys.
 pub(super) fn index_bytes(total: &Total) -> BTreeMap<u32, (u64, u64)> {
     let mut databases = BTreeMap::from([(0, (0, 0))]);
     for size in total

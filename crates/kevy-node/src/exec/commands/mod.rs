@@ -50,19 +50,19 @@ pub enum Outcome {
     Replied,
     /// There is no reply at all (`CLIENT REPLY OFF`).
     Silent,
-    /// Every shard is to be asked first.
+    /// The query goes to every shard, and `Finish` builds the reply from the answers.
     Ask(Query, Finish),
-    /// The reply comes later; its place is kept.
+    /// The reply comes later. Its position in the reply order is reserved.
     Later,
 }
 
 /// The result of a node command: an outcome, or an error to reply with.
 pub type Answered = Result<Outcome, ErrorReply>;
 
-/// The function of a command of the node: it writes its reply to the buffer, in the session's protocol version.
+/// The handler of a node command. It writes its reply to the buffer, in the session's protocol version.
 pub type Run = fn(&mut Shard, &mut Session, Args<'_>, &mut BytesMut) -> Answered;
 
-/// A command of the node: row and function together.
+/// A node command's metadata and handler.
 pub type NodeCommand = Row<Run>;
 
 /// A command of the node as its file declares it.
@@ -118,7 +118,7 @@ pub(crate) const ROW: NodeSpec = NodeSpec {
     subcommands: &[],
 };
 
-/// What the `HELP` rows of containers have in common.
+/// The metadata common to all `HELP` subcommands.
 pub(crate) const HELP: NodeSpec = NodeSpec {
     name: "help",
     arity: 2,
@@ -133,7 +133,7 @@ fn without_subcommand(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut Bytes
 
 /// The flags of commands that are allowed while the data is loading or stale.
 const ALWAYS: Flags = Flags::LOADING.with(Flags::STALE);
-/// As [`ALWAYS`], and for operators, not for scripts.
+/// [`ALWAYS`] plus the flags `admin` and `noscript`.
 const ADMIN: Flags = ALWAYS.with(Flags::NOSCRIPT).with(Flags::ADMIN);
 
 pub(crate) fn ok(session: &Session, reply: &mut BytesMut) -> Answered {

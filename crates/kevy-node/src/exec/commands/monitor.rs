@@ -11,7 +11,7 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, ErrorReply};
 use std::time::Duration;
 
-/// The commands of this file.
+/// The command table entry for `MONITOR`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "monitor",
     arity: 1,
@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
 }
 .of(Kind::Monitor)];
 
-/// The reply comes when all shards know, so that no command that follows it is missed.
+/// `MONITOR`. It replies only once all shards know of the monitor, so that no later command is missed.
 fn monitor(shard: &mut Shard, session: &mut Session, _: Args<'_>, _: &mut BytesMut) -> Answered {
     if session.is_monitor {
         return Ok(Outcome::Silent);
@@ -75,14 +75,14 @@ pub(super) fn unpause(_: &mut Shard, _: &mut Session, _: Args<'_>, _: &mut Bytes
 }
 
 impl Shard {
-    /// Shows a command that was executed in a database, for the client at an address.
+    /// Sends an executed command to the monitors. `sender` is its database and its client's address.
     pub(crate) fn show(&mut self, sender: (u32, &str), found: Found, args: Args<'_>) {
         if self.clients.has_monitors() && !is_hidden(found) {
             self.clients.show_line(&self.env, sender, args);
         }
     }
 
-    /// Shows a script before the commands that it calls.
+    /// Sends a script's command to the monitors before it runs, so that it precedes the commands that the script calls.
     #[inline]
     pub(crate) fn show_before(&mut self, sender: (u32, &str), found: Found, args: Args<'_>) {
         let flags = found.handler.flags();

@@ -1,4 +1,4 @@
-//! Commands about what is on disk.
+//! Persistence commands: saving, log rewriting, and reading files for backups.
 
 use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, is};
 use crate::clients::Session;
@@ -23,7 +23,7 @@ const SAVING: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands of this family.
+/// The command table entries for the persistence commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "save",

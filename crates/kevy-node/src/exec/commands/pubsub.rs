@@ -1,7 +1,7 @@
-//! Publish and subscribe, to the letter of Redis: confirmations, counts, and what a subscriber may still ask.
+//! The pub/sub commands. Confirmations, counts and the commands allowed to a subscriber match Redis exactly.
 //!
-//! The rows of `SSUBSCRIBE`, `SUNSUBSCRIBE` and `SPUBLISH` name no keys, unlike Redis's: their channels reach the whole
-//! process from any port, so they are never redirected.
+//! Unlike in Redis, `SSUBSCRIBE`, `SUNSUBSCRIBE` and `SPUBLISH` are never redirected: their channels reach the whole
+//! process from any port.
 
 use super::{ALWAYS, Answered, NodeSpec, Outcome, ROW, help};
 use crate::clients::{ReplyMode, Session, Topic};
@@ -41,7 +41,7 @@ const ASKING: NodeSpec = NodeSpec {
     ..SUBSCRIBING
 };
 
-/// The commands of this family.
+/// The command table entries for the pub/sub commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "subscribe",
@@ -272,7 +272,7 @@ fn confirm(
     reply.length(session.subscribed.confirmed(topic));
 }
 
-/// Confirmations are messages rather than replies: `CLIENT REPLY` does not hold them back.
+/// Sends the confirmations even under `CLIENT REPLY OFF` or `SKIP`, since they are push messages rather than replies.
 fn confirmed(session: &mut Session, reply: &mut BytesMut) -> Outcome {
     match session.client.reply_mode {
         ReplyMode::On => return Outcome::Replied,
@@ -283,8 +283,8 @@ fn confirmed(session: &mut Session, reply: &mut BytesMut) -> Outcome {
     Outcome::Silent
 }
 
-/// `PUBLISH channel message`, `SPUBLISH channel message`: replies how many got it, in the whole process. Subscribers of
-/// replicas and of other members get it too, and are not counted.
+/// `PUBLISH` and `SPUBLISH`. Replies with the number of receivers in this process. Subscribers on replicas and other
+/// members get the message too, but are not counted.
 fn publish(
     shard: &mut Shard,
     session: &mut Session,

@@ -20,7 +20,7 @@ use kevy_replicate::psync::ReplicaReport;
 use roles::{fail_over, replica_of};
 use std::time::Duration;
 
-/// How long `REPL.WAIT` waits if it is not told.
+/// The default timeout of `REPL.WAIT`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 
 const REPLICATION: NodeSpec = NodeSpec {
@@ -29,7 +29,7 @@ const REPLICATION: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands of this family.
+/// The command table entries for the replication commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "role",
@@ -117,7 +117,7 @@ const CHANGES: Flags = Flags::ADMIN
     .with(Flags::STALE)
     .with(Flags::NO_ASYNC_LOADING);
 
-/// The report of shard 0, which speaks for the node.
+/// Extracts shard 0's replication report, which covers the whole node.
 pub(super) fn report(answers: Vec<Answer>) -> ReplicationReport {
     answers
         .into_iter()
@@ -202,7 +202,7 @@ fn role(shard: &mut Shard, session: &mut Session, _: Args<'_>, reply: &mut Bytes
 
 // ---- waiting ---------------------------------------------------------------------------------------------------------
 
-/// A timeout in milliseconds; 0 is none.
+/// Parses a timeout in milliseconds. 0 means no timeout.
 fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
     let timeout_ms = integer(arg)
         .map_err(|_| ErrorReply::text("ERR timeout is not an integer or out of range"))?;
@@ -211,7 +211,7 @@ fn timeout_of(arg: &[u8]) -> Result<Option<Duration>, ErrorReply> {
     Ok((timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)))
 }
 
-/// When a wait that begins now is over.
+/// The deadline of a wait that begins now.
 fn until(shard: &Shard, timeout: Option<Duration>) -> Option<Instant> {
     timeout.map(|timeout| shard.env.clock() + timeout)
 }
@@ -245,7 +245,7 @@ fn wait(
     Ok(count_at_least(replicas, until))
 }
 
-/// How many followers have all that is logged of the scopes that a session has written.
+/// Counts the followers that are fully caught up on all scopes that the session has written.
 fn current_followers(shard: &Shard, session: &Session) -> usize {
     let (feeds, scopes) = (shard.stores.feeds(), session.all_written_scopes());
     feeds.map_or(0, |feeds| {
@@ -356,7 +356,7 @@ fn wait_for_token(
         ));
     }
     let finish = Finish::new(|_, _, answers, reply| {
-        // Shard 0 names the writer if the token was not reached.
+        // If this node did not catch up to the token, shard 0 answers with an error that names the primary.
         match answers.into_iter().find_map(Answer::failure) {
             Some(error) => reply.error(&error),
             None => reply.ok(),
@@ -382,12 +382,12 @@ impl Shard {
         self.stores.redis_feed().replicas(self.env.now().monotonic)
     }
 
-    /// Whether a shutdown may have somebody to wait for. Once true, it stays so.
+    /// Whether there may be replicas for a shutdown to wait for. Once true, it stays true.
     pub(crate) fn may_have_replicas(&self) -> bool {
         self.role().streams() || self.stores.redis_feed().generation() > 0
     }
 
-    /// The end of the stream for Redis replicas, if this server has no other.
+    /// The end offset of the stream for Redis replicas, if that is this server's only replication stream.
     pub(super) fn offset_for_redis(&self) -> Option<u64> {
         let open = self.stores.redis_feed().lock_current();
         open.filter(|_| !self.role().streams())

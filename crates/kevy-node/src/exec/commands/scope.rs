@@ -1,4 +1,4 @@
-//! Commands about scopes: who writes which prefix, and moves.
+//! Commands that list scopes (key prefixes with one writer each) and move them between members.
 
 use super::{ADMIN, ALWAYS, Answered, HELP, NodeSpec, Outcome, ROW, help, is};
 use crate::clients::{Session, State};
@@ -18,7 +18,7 @@ const SCOPES: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands of this family.
+/// The command table entries for the scope commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "move-scope",
@@ -169,7 +169,7 @@ fn publish(
     super::ok(session, reply)
 }
 
-/// `SCOPE LIBRARY name changed-at [code]`. Without code it was deleted.
+/// `SCOPE LIBRARY name changed-at [code]`. A missing `code` means that the library was deleted.
 fn library(
     shard: &mut Shard,
     session: &mut Session,

@@ -31,7 +31,7 @@ const fn sub(name: &'static str, arity: i32, run: Run, summary: &'static str) ->
     }
 }
 
-/// The commands of this family.
+/// The command table entry for `SENTINEL`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "sentinel",
     flags: Flags::NONE,
@@ -108,7 +108,7 @@ impl Shard {
         &self.env.settings().cluster.service_name
     }
 
-    /// The group, if a subcommand's argument is its name.
+    /// Returns the view of the group, or an error if the `master-name` argument is not its service name.
     fn named_group(&self, args: Args<'_>) -> Result<Arc<GroupView>, ErrorReply> {
         let view = self.group_view()?;
         let is_named = args.at(2) == self.service_name().as_bytes();
@@ -181,7 +181,7 @@ fn others(view: &GroupView) -> impl Iterator<Item = &MemberView> {
     members.filter(|member| member.id != view.own().id && !member.is_embedded && !member.is_removed)
 }
 
-/// 40 hex digits that depend on the member's name alone, so that all members tell the same.
+/// A run id of 40 hex digits. It depends only on the member's name, so all members report the same id for it.
 fn run_id(member: &MemberView) -> String {
     String::from_utf8_lossy(&sha1_digits(member.id.as_bytes())).into_owned()
 }
@@ -211,8 +211,9 @@ fn write_list(session: &Session, reply: &mut BytesMut, instances: &[Fields]) -> 
     Ok(Outcome::Replied)
 }
 
-/// During an election it names the last primary, because some clients take null for an unknown name. A fenced primary replies null
-/// in place of its own address, so that the client asks another member. During a hand-over the request has waited for the successor.
+/// `SENTINEL GET-MASTER-ADDR-BY-NAME`. During an election it returns the last primary, because some clients treat null
+/// as an unknown name. A fenced primary replies null instead of its own address, so that the client asks another
+/// member. During a hand-over, the request has already waited for the new primary.
 fn master_address(
     shard: &mut Shard,
     session: &mut Session,

@@ -23,7 +23,7 @@ const MODULE_HELP: &[&str] = &[
     "    Lists the subcommands.",
 ];
 
-/// The commands of this family.
+/// The command table entries for the server commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "info",
@@ -181,7 +181,7 @@ fn shutdown(
             return Err(busy_error(script.is_function));
         }
         scripts.kill_all();
-        // What the script has half done must not reach a replica in a full sync.
+        // Do not wait for replicas: a full sync could send them the killed script's partial writes.
         is_now = true;
     }
     if save == Some(true) {

@@ -12,7 +12,7 @@ const ADMIN: Flags = ALWAYS.with(Flags::ADMIN);
 /// The default count of `SLOWLOG GET`.
 const DEFAULT_COUNT: usize = 10;
 
-/// The commands of this family.
+/// The command table entry for `SLOWLOG`.
 pub(super) const COMMANDS: &[NodeSpec] = &[NodeSpec {
     name: "slowlog",
     group: "server",

@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING`, `CLIENT CACHING` and what tells about them.
+//! `CLIENT TRACKING`, `CLIENT CACHING`, `CLIENT GETREDIR` and `CLIENT TRACKINGINFO`.
 
 use super::{Answered, Outcome, integer, is, ok};
 use crate::clients::{Mode, PREFIXES_PER_CONNECTION, Session, Tracking};
@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`.
 ///
-/// If another connection is to be told in place of this one, or prefixes are listened for, all shards are asked first.
+/// With `REDIRECT` or `BCAST`, all shards are queried first, to find the target connection and to register the prefixes.
 pub(super) fn tracking(
     shard: &mut Shard,
     session: &mut Session,
@@ -68,7 +68,7 @@ pub(super) fn tracking(
     Ok(Outcome::Ask(query, finish))
 }
 
-/// What `CLIENT TRACKING` was given.
+/// The parsed options of `CLIENT TRACKING`.
 #[derive(Clone, Debug, Default)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -134,7 +134,7 @@ impl Options {
         }
     }
 
-    /// Whether the options fit together, and fit what the session tracks already.
+    /// Checks that the options are compatible with each other and with the session's current tracking mode.
     fn check(&self, session: &Session) -> Result<(), ErrorReply> {
         if !self.broadcast && !self.prefixes.is_empty() {
             return Err(ErrorReply::text(
@@ -192,7 +192,7 @@ impl Options {
         }
     }
 
-    /// Puts the options into force.
+    /// Applies the options to the session, or turns its tracking off.
     fn settle(&self, shard: &mut Shard, session: &mut Session, turn_on: bool) {
         if !turn_on {
             return shard
@@ -244,7 +244,7 @@ impl Shard {
     }
 }
 
-/// `CLIENT CACHING YES|NO`: about the keys of the next request.
+/// `CLIENT CACHING YES|NO`: sets whether the keys of the next request are tracked.
 pub(super) fn caching(
     _: &mut Shard,
     session: &mut Session,

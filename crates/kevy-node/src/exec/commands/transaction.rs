@@ -18,7 +18,7 @@ const TRANSACTION: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands of this family.
+/// The command table entries for the transaction commands.
 pub(super) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "multi",

@@ -1,5 +1,5 @@
-//! What shards of one process say to each other: replies to batches, wake-ups, claims on whole stores, questions of
-//! the control plane, and the steps of loading, replication and scopes.
+//! Messages between the shards of one process: batch results, wake-ups, store locks, control queries, and the steps of
+//! loading, replication and scopes.
 
 use super::query::{Answer, Query};
 use super::shared::Shared;
@@ -15,19 +15,19 @@ use std::sync::Arc;
 /// A message between two shards.
 #[derive(Debug)]
 pub enum Message {
-    /// From shard 0, before anything else: what the shards share.
+    /// Shard 0's first message, with the state that all shards share.
     Join(Arc<Shared>),
     /// To shard 0: run these scripts.
     Dispatch(Pipelines),
-    /// A part of your batch has run.
+    /// Returns a finished part of the receiver's batch.
     Dispatched(Pipelines),
-    /// Take a turn: there is a part to run, mail, something to log, or a reply that need not wait any longer.
+    /// Wakes the receiver's event loop, because it has batch work, mail, commits to log, or a held reply to release.
     Wake,
-    /// Queue a claim on your store.
+    /// Requests a lock (claim) on the receiver's whole store. The receiver answers with `Granted`.
     Claim(TransactionId, Access),
-    /// The claim is held.
+    /// The requested store lock is now held.
     Granted(TransactionId),
-    /// End the claim.
+    /// Releases a store lock taken with `Claim`.
     Release(TransactionId),
     /// From shard 0: the data is loaded, and the log is open.
     Opened,
@@ -39,20 +39,20 @@ pub enum Message {
     Answer(TransactionId, Box<Answer>),
     /// A connection listens for changes of keys that begin with these prefixes.
     Listen(ConnectionId, Vec<Bytes>),
-    /// A connection listens for changes no more.
+    /// Removes all `BCAST` prefixes of a connection.
     StopListening(ConnectionId),
-    /// The sender has one monitor less.
+    /// A `MONITOR` session of the sender has ended.
     MonitorLeft,
     /// A message for the node's replication control, on shard 0.
     ToNode(Box<NodeMessage>),
     /// An instruction from the node's replication control.
     FromNode(Box<ShardMessage>),
-    /// Something about scopes.
+    /// A message about scopes, the key prefixes with their own writers.
     Scope(Box<ScopeMessage>),
     /// Cancels a query that waits for replicas.
     StopAsking(TransactionId),
 
-    /// Something about a shutdown or a failover.
+    /// An internal control message, such as a step of a shutdown or a failover.
     Control(Box<Control>),
     /// The process is to stop.
     ShutDown,
@@ -61,7 +61,8 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether the receiver may look at all of its sessions for this message, or change what they may do or hear.
+    /// Whether handling this message may inspect or affect all of the receiver's sessions. No session moves between
+    /// shards while such a message is pending.
     #[inline]
     #[expect(
         clippy::wildcard_enum_match_arm,

@@ -1,4 +1,5 @@
-//! Messages between shards about shutdowns, failovers, links and barriers. They are opaque, so new ones do not change a public enum.
+//! Messages between shards about shutdowns, failovers, links and barriers. The opaque `Control` wraps them, so adding
+//! one does not change the public `Message` enum.
 
 pub(super) mod message;
 pub mod observation;
@@ -15,7 +16,7 @@ use kevy_proto::ids::{ShardId, TransactionId};
 use message::Message;
 use std::time::Duration;
 
-/// A message that hosts only carry.
+/// An opaque message that hosts only transport between shards.
 #[derive(Debug)]
 pub struct Control(pub(crate) ControlMessage);
 
@@ -23,38 +24,38 @@ pub struct Control(pub(crate) ControlMessage);
 pub(crate) enum ControlMessage {
     /// A control request, which the receiver answers with `Answer`.
     Ask(TransactionId, ControlRequest),
-    /// Put the shared settings into force; `Answer` answers.
+    /// Apply the shared settings, and reply with `Answer`.
     Configure(TransactionId),
     /// Asks shard 0 to wait for the followers of scopes. It answers with `Answer`.
     AwaitFollowers(TransactionId, FollowerWait),
-    /// Pause writes for this shutdown, and report.
+    /// Pause writes for this shutdown, and reply with `ShutdownPrepared`.
     PrepareShutdown(TransactionId),
     /// The sender has paused writes. The flag says whether a connected replica is still behind.
     ShutdownPrepared(TransactionId, bool),
     /// End the pause of writes that `PrepareShutdown` began.
     ShutdownAborted,
-    /// Let clients' writes wait for a handover; `WritesHeld` answers.
+    /// Pause client writes for a handover, and reply with `WritesHeld`.
     HoldWrites,
     WritesHeld,
     /// Begin or end holding clients' writes for a handover.
     Hold(bool),
     /// A handover has ended: end the wait, and disconnect the clients.
     ReleaseClients,
-    /// To shard 0: another member has become the primary in this one's place, or this one has.
+    /// To shard 0: this member has been replaced as the primary, or has become the primary.
     NoteNewPrimary,
     DisconnectClients,
     /// The node's role or the health of its log has changed.
     StateChanged,
     /// The node has become a replica: unblock the clients that wait for keys.
     Demoted,
-    /// The other members are to get the function libraries.
+    /// The function libraries have changed, and must be sent to the other members.
     LibrariesChanged,
-    /// Read your connections once more; `BarrierPassed` answers.
+    /// Read all connections once more, and reply with `BarrierPassed`.
     Barrier,
     BarrierPassed,
-    /// Close the replication links to this side.
+    /// Close the replication links to the primary or to the replicas.
     CutLinks(Side),
-    /// A step of a node that follows a Redis.
+    /// A step of replicating from a Redis primary.
     Redis(RedisStep),
     /// Take this step of a save or a log switch, and answer with `Answer`.
     Keep(TransactionId, DirectoryPhase),
@@ -69,7 +70,7 @@ pub(crate) enum ControlRequest {
     FailOver(Duration),
     SentinelFailover,
     Keep(DirectoryRequest),
-    /// A replica asks for a stream over the port of the clients.
+    /// A replica requests the replication stream on the client port.
     AdmitReplica,
     /// `BACKUP.HEAD`.
     Head,
@@ -82,8 +83,7 @@ pub(crate) enum ControlRequest {
 pub(crate) enum DirectoryRequest {
     /// Write the RDB file.
     Save,
-    /// Write the RDB file with writes paused, and then shut down; if that is forced, also after a
-    /// failure.
+    /// Write the RDB file with writes paused, and then shut down. With `is_forced`, shut down even if saving fails.
     Shutdown { is_forced: bool },
     /// Switch the log on or off.
     Log(bool),
@@ -92,7 +92,7 @@ pub(crate) enum DirectoryRequest {
 /// A step that every shard takes for a `DirectoryRequest`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DirectoryPhase {
-    /// Let writes wait.
+    /// Pause client writes.
     Pause,
     Resume,
     BeginLog {

@@ -18,11 +18,11 @@ pub enum Observation {
     ResetSlowLog,
     /// Get the shard's latency events.
     Latencies,
-    /// Forget the latency events of these names (none: all).
+    /// Reset the named latency events, or all if the list is empty.
     ResetLatencies(Vec<Vec<u8>>),
     /// Get the shard's command histograms.
     Histograms,
-    /// Serve nobody for a while.
+    /// Block the shard's thread for this long (`DEBUG SLEEP`).
     Sleep(Duration),
     /// Create the missing keys among `<prefix>:0` to `<prefix>:<count - 1>` that the shard owns.
     Populate {
@@ -44,11 +44,11 @@ pub enum Observed {
     Count(usize),
     /// The shard's latency events.
     Latencies(Latencies),
-    /// Names of latency events that it forgot.
+    /// The names of the latency events that were reset.
     Forgotten(Vec<&'static str>),
     /// The shard's command histograms.
     Histograms(Histograms),
-    /// It was done.
+    /// The action is complete and has no result.
     Done,
 }
 
@@ -88,7 +88,7 @@ impl Shard {
         }
     }
 
-    /// `DEBUG POPULATE` in a database, for one store or, in an exclusive unit, for all.
+    /// Runs `DEBUG POPULATE` in a database: for the store `only`, or for all stores if it is `None`. Those stores must be latched.
     pub(in crate::exec) fn populate(
         &mut self,
         (only, database): (Option<ShardId>, u32),

@@ -1,4 +1,4 @@
-//! Messages that wait for the mesh. No operation looks at shards for which there is none.
+//! Outgoing messages that wait to enter the channels between shards. No operation iterates over shards without pending messages.
 
 use super::message::Message;
 use super::query::Answer;
@@ -45,7 +45,7 @@ impl Outbox {
         queue
     }
 
-    /// Makes another shard take a turn. Any message does that.
+    /// Wakes another shard, unless a pending message will do that anyway.
     fn push_wake(&mut self, shard: ShardId) {
         if self.queues[shard.index()].is_empty() {
             self.push(shard, Message::Wake);
@@ -100,7 +100,7 @@ impl Shard {
             .for_each(|to| self.send(to, message()));
     }
 
-    /// Answers a client's question.
+    /// Sends the answer to a query back to the shard that asked.
     pub(crate) fn reply(&mut self, (to, id): Caller, answer: impl Into<Answer>) {
         self.send(to, Message::Answer(id, Box::new(answer.into())));
     }

@@ -1,4 +1,4 @@
-//! What the control plane asks of every shard, and what they answer.
+//! The control queries that are sent to every shard, and their answers.
 
 use super::observation::{Observation, Observed};
 use super::summary::Summary;
@@ -14,27 +14,27 @@ use kevy_proto::ids::{ConnectionId, ShardId};
 use kevy_proto::resp::{Encoder, ErrorReply, RequestBuffer};
 use kevy_proto::time::Instant;
 
-/// A question to a shard, or something it is to do.
+/// A query or an instruction for a shard.
 #[derive(Clone, Debug)]
 pub enum Query {
-    /// Its counters (`INFO`), with the histograms of its commands or without.
+    /// Report the shard's counters (`INFO`).
     Summary {
         /// Whether to include the command histograms.
         histograms: bool,
     },
-    /// Its sessions (`CLIENT LIST`).
+    /// List the sessions that match the filter (`CLIENT LIST`).
     Clients(ClientFilter),
     /// Close its sessions that match the filter (`CLIENT KILL`).
     Kill(ClientFilter),
     /// Unblock this session, with an error or as if its time were over (`CLIENT UNBLOCK`).
     Unblock(ConnectionId, bool),
-    /// Take these settings (`CONFIG SET`).
+    /// Apply these settings (`CONFIG SET`).
     Configure(Box<Settings>),
     /// A diagnostic query, or a `DEBUG` action.
     Observe(Observation),
-    /// Set counters back (`CONFIG RESETSTAT`).
+    /// Reset the counters (`CONFIG RESETSTAT`).
     ResetStats,
-    /// Remove expired keys that nobody asks for, or leave them (`DEBUG SET-ACTIVE-EXPIRE`).
+    /// Turn active expiry on or off (`DEBUG SET-ACTIVE-EXPIRE`).
     SetActiveExpire(bool),
     /// How many keys a slot has.
     CountKeys(u16),
@@ -46,11 +46,11 @@ pub enum Query {
     Publish(Publication),
     /// List the names that the shard's sessions subscribe to, optionally filtered by a pattern (`PUBSUB CHANNELS`).
     Topics(Topic, Option<Vec<u8>>),
-    /// How many of its sessions listen to each of these (`PUBSUB NUMSUB`).
+    /// Count the shard's subscribers of each of these channels (`PUBSUB NUMSUB`).
     Subscribers(Topic, Vec<Bytes>),
     /// Register a connection's `BCAST` prefixes, and report whether its `REDIRECT` target is on this shard (`CLIENT TRACKING`).
     Track {
-        /// Who listens.
+        /// The tracking connection.
         connection: ConnectionId,
         /// The prefixes to track.
         prefixes: Vec<Bytes>,
@@ -63,24 +63,24 @@ pub enum Query {
     Pause(PauseMode, Instant),
     /// End the pause (`CLIENT UNPAUSE`).
     Unpause,
-    /// Keep this script, which compiles (`SCRIPT LOAD`).
+    /// Cache this script, which is known to compile (`SCRIPT LOAD`).
     LoadScript(Bytes),
     /// Forget all scripts (`SCRIPT FLUSH`).
     FlushScripts,
-    /// Take a snapshot; answer when it has ended (with 1 if it failed), or at once.
+    /// Take a snapshot. If the flag is set, answer when it has ended, with a count of 1 on failure. Otherwise answer at once.
     Save(SaveKind, bool),
-    /// Read all keys back from disk, after a snapshot or as it is; answer (with 1 if that failed) when it has been done.
+    /// Reload all keys from disk. Answer when that is done, with a count of 1 on failure.
     Reload {
         /// Whether a snapshot is taken first.
         saves: bool,
     },
     /// Change the replication role; shard 0 answers when it is done.
     ChangeRole(RoleRequest),
-    /// Do something about scopes; shard 0 answers when it is done.
+    /// Run a `SCOPE` or `MOVE-SCOPE` request; shard 0 answers when it is done.
     Scopes(ScopeRequest),
     /// Wait for replicas until the deadline, and answer with the result.
     AwaitReplicas(Box<ReplicaQuestion>, Option<Instant>),
-    /// Retired: it is answered as `AwaitReplicas`.
+    /// No longer sent. It is handled like `AwaitReplicas`.
     AwaitFollowers(
         Box<(ReplicaQuestion, kevy_member::Written)>,
         Option<Instant>,
@@ -90,9 +90,9 @@ pub enum Query {
 /// A shard's answer.
 #[derive(Debug)]
 pub enum Answer {
-    /// Its counters.
+    /// The shard's counters.
     Summary(Box<Summary>),
-    /// Its sessions: id and line.
+    /// The id and the `CLIENT LIST` line of each session.
     Clients(Vec<(u64, String)>),
     /// The number of sessions, keys or other items that the query concerned.
     Count(usize),
@@ -129,7 +129,7 @@ impl Query {
         )
     }
 
-    /// Whether the query waits for the log or the stream, which only shard 0 is asked for.
+    /// Whether the query waits for the log or for replicas. Such a query is sent only to shard 0.
     pub(crate) fn is_for_stream(&self) -> bool {
         matches!(self, Self::AwaitReplicas(..) | Self::AwaitFollowers(..))
     }
@@ -137,7 +137,7 @@ impl Query {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "each takes one variant")]
 impl Answer {
-    /// The keys it names.
+    /// The keys of a `Keys` answer; empty for other variants.
     pub fn keys(self) -> Vec<Vec<u8>> {
         match self {
             Self::Keys(keys) => keys,
@@ -145,7 +145,7 @@ impl Answer {
         }
     }
 
-    /// The counts for each of what was asked about.
+    /// The counts of a `Counts` answer; empty for other variants.
     pub fn counts(self) -> Vec<usize> {
         match self {
             Self::Counts(counts) => counts,
@@ -153,7 +153,7 @@ impl Answer {
         }
     }
 
-    /// What the answer tells about snapshots and the log.
+    /// The report on snapshots and the log, if this is a `Summary` that has one.
     pub(crate) fn save_report(self) -> Option<SaveReport> {
         match self {
             Self::Summary(summary) => summary.persistence,
@@ -161,7 +161,7 @@ impl Answer {
         }
     }
 
-    /// What the answer tells about replication.
+    /// The replication report, if this is a `Summary`.
     pub(crate) fn replication_report(self) -> Option<ReplicationReport> {
         match self {
             Self::Summary(summary) => Some(summary.replication),
@@ -206,7 +206,7 @@ pub struct ClientFilter {
     pub local_address: Option<String>,
     /// A connection to exclude.
     pub except: Option<ConnectionId>,
-    /// Only those that subscribed to something, or only those that did not.
+    /// Only subscribers if true, and only non-subscribers if false.
     pub subscribed: Option<bool>,
     /// The filter names a client type that kevy does not have, so it matches nothing.
     pub none: bool,
@@ -254,7 +254,7 @@ impl ClientFilter {
 
 type FinishFn = dyn FnOnce(&mut Shard, Slot, Vec<Answer>, &mut Encoder<'_>);
 
-/// Makes the reply of the answers of all shards, in the order of their numbers. Gets the slot of the session that asked.
+/// Builds the client's reply from the shards' answers, which are in shard order. It also receives the asking session's slot.
 pub struct Finish(Box<FinishFn>);
 
 impl Finish {
@@ -265,7 +265,7 @@ impl Finish {
         Self(Box::new(finish))
     }
 
-    /// Replies `OK` once every shard has done it.
+    /// Replies `OK` once every shard has answered.
     pub fn ok() -> Self {
         Self::new(|_, _, _, reply| reply.ok())
     }

@@ -1,7 +1,7 @@
 //! Commands that need an answer from every shard (`INFO`, `CONFIG SET`, `CLIENT LIST`). The session waits for the answers.
 //!
-//! A unit cannot wait. What concerns the stores is done at its place in an `EXEC` or a script; the other shards are asked when
-//! the `EXEC` is over, and a script is told what they last published.
+//! An `EXEC` or a script cannot wait for answers. The part of such a command that concerns the stores runs inline. An
+//! `EXEC` queries the other shards after it ends, and a script gets the values that they last published.
 
 use super::message::Message;
 use super::observation::Observation;
@@ -18,10 +18,10 @@ use kevy_proto::ids::{ConnectionId, ShardId, TransactionId};
 use kevy_proto::resp::{Encoder, RespVersion};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The replies that wait for answers, by the number of their current question. A session has at most one.
+/// The replies that wait for other shards, by the sequence number of their current query. A session has at most one.
 pub(in crate::exec) type Questions = BTreeMap<u64, Pending>;
 
-/// One question, and its place in a reply.
+/// One query to the shards, whose result becomes part of a client's reply.
 #[derive(Debug)]
 pub(in crate::exec) struct Asking {
     /// The part of the reply between the previous question and this one.
@@ -49,7 +49,7 @@ pub(in crate::exec) struct Pending {
     /// The remaining questions. The first has been sent.
     questions: VecDeque<Asking>,
     answers: BTreeMap<ShardId, Answer>,
-    /// The part of the reply behind the last question.
+    /// The part of the reply after the last question's result.
     rest: BytesMut,
 }
 
@@ -58,7 +58,7 @@ impl Shard {
         self.exec.questions.len()
     }
 
-    /// Asks every shard `query`; `finish` makes the reply of the answers.
+    /// Sends `query` to the shards. `finish` builds the reply from their answers.
     pub(in crate::exec) fn begin_asking(
         &mut self,
         session: &mut Session,
@@ -71,7 +71,7 @@ impl Shard {
         self.begin_question(session, Question::Query(query), finish);
     }
 
-    /// Lets the session wait for shard 0. Its reply is the error, or else `success`.
+    /// Blocks the session until shard 0 has handled `request`. The reply is the resulting error, or else `success`.
     pub(in crate::exec) fn request_control(
         &mut self,
         session: &mut Session,
@@ -113,7 +113,7 @@ impl Shard {
         );
     }
 
-    /// Asks the questions one after the other.
+    /// Blocks the session, and sends its queries to the shards one after the other.
     pub(in crate::exec) fn ask_in_turn(
         &mut self,
         session: &mut Session,
@@ -149,7 +149,7 @@ impl Shard {
             Question::Query(query) if query.is_for_stream() => {
                 self.send(ShardId(0), Message::Ask(id, query.clone()));
             }
-            // The query has only the released settings, so the shards copy the shared ones.
+            // The query's public settings type lacks the newer settings, so the shards read the shared settings instead.
             Question::Query(Query::Configure(_)) => {
                 self.broadcast_control(ControlMessage::Configure(id));
             }
@@ -161,7 +161,7 @@ impl Shard {
         self.exec.questions.insert(id.sequence, pending);
     }
 
-    /// A shard has answered.
+    /// Records a shard's answer. After the last one, appends the result to the reply and sends the next query.
     pub(crate) fn collect_answer(&mut self, id: TransactionId, from: ShardId, answer: Answer) {
         let Some(mut pending) = self.exec.questions.remove(&id.sequence) else {
             return;
@@ -296,7 +296,7 @@ impl Shard {
         })
     }
 
-    /// The answers to a script's question; `None` if it would have to wait.
+    /// Answers a cross-shard query from within a script. Returns `None` if that would require waiting for other shards.
     pub(in crate::exec) fn answer_script(&mut self, query: &Query) -> Option<Vec<Answer>> {
         let Query::Summary { .. } = query else {
             return self.answer_within_unit(query).map(|answer| vec![answer]);
@@ -322,7 +322,7 @@ impl Shard {
             .collect()
     }
 
-    /// The answer for the whole process, if the holder of the permit can give it alone.
+    /// Answers a query for the whole process, if holding all stores suffices for that.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "any other question needs the other shards"
@@ -346,7 +346,7 @@ impl Shard {
     }
 }
 
-/// Replaces the store figures in the shards' answers by those that the unit saw under its latches.
+/// Replaces the store statistics in the shards' answers with those that the transaction or script saw when it ran.
 fn overlay(answers: &mut [Answer], figures: &[StoreFigures]) {
     for (answer, figures) in answers.iter_mut().zip(figures) {
         if let Answer::Summary(summary) = answer {

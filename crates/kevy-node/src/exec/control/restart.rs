@@ -1,4 +1,4 @@
-//! The restart within the process, by which a node rolls back, or takes other members or scopes.
+//! In-process restarts, which a node uses to roll back its data or to change its members or scopes.
 
 pub use crate::compat::keep_shard_count;
 use crate::shard::Shard;
@@ -12,19 +12,19 @@ use std::{fmt, io};
 #[derive(Clone, Debug)]
 pub struct Restart {
     pub(crate) settings: Settings,
-    /// The same settings in the released types, once a program has asked for them.
+    /// The same settings as the older public `Configuration` type, converted on first use.
     pub(crate) released: std::sync::OnceLock<Box<kevy_config::Configuration>>,
-    /// Set if the member goes back from scopes to elections.
+    /// Set if the member switches from per-scope writers back to one elected primary.
     pub(crate) exit: Option<Exit>,
 }
 
 impl Restart {
-    /// The request that `error` carries, if it is one.
+    /// Extracts the restart request from `error`, if it carries one.
     pub fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }
 
-    /// What to start with: the settings that were in force.
+    /// The settings to restart with: those that were in force when the shards stopped.
     #[doc(hidden)]
     pub fn next_settings(&self) -> &Settings {
         &self.settings
@@ -40,7 +40,7 @@ impl fmt::Display for Restart {
 impl std::error::Error for Restart {}
 
 impl Shard {
-    /// The settings with which a new process has the role that `REPLICAOF` or `FAILOVER` has given this one.
+    /// Returns the settings updated with the current role, so that a change by `REPLICAOF` or `FAILOVER` survives a restart.
     pub(crate) fn settings_with_role(&self) -> Settings {
         let mut settings = self.env.settings().clone();
         settings.cluster.scopes.take_if(|scopes| scopes.is_empty());

@@ -1,6 +1,6 @@
-//! What the shards of one process share in memory. Shard 0 makes it and sends it to the others.
+//! The state that all shards of a process share. Shard 0 creates it and sends it to the others.
 //!
-//! Nobody waits for a latch or the permit while holding a lock in here that another shard may want.
+//! A shard must not wait for a store latch or the permit while it holds one of these locks that another shard may need.
 
 use super::restart::Restart;
 use super::summary::Summary;
@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-/// What the shards of one process share. Hosts only carry it, in a message.
+/// The state that all shards of a process share. Hosts only transport it, in a message.
 #[derive(Debug)]
 pub struct Shared {
     pub(crate) stores: Arc<SharedStores>,

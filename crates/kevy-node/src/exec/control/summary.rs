@@ -1,4 +1,4 @@
-//! What one shard tells about itself, for `INFO`.
+//! One shard's statistics, for `INFO`.
 
 use crate::base::Sharing;
 use crate::clients::Topic;
@@ -13,7 +13,7 @@ use crate::store::Store;
 use bytes::Bytes;
 use kevy_proto::time::Now;
 
-/// What one shard tells about itself.
+/// A snapshot of one shard's statistics.
 #[derive(Clone, Debug)]
 pub struct Summary {
     /// Its counters.
@@ -22,7 +22,7 @@ pub struct Summary {
     pub keyspace: kevy_engine::keyspace::KeyspaceStats,
     /// Sessions connected.
     pub clients: usize,
-    /// Sessions that wait for a transaction.
+    /// The number of blocked or paused sessions.
     pub blocked_clients: usize,
     /// Largest input of a session, in bytes.
     pub largest_input_bytes: usize,
@@ -38,13 +38,13 @@ pub struct Summary {
     pub average_ttl_ms: i64,
     /// Changes since the start.
     pub changes: u64,
-    /// On shard 0: what is on disk, unless everything is in memory only.
+    /// The state of snapshots and the log. Set only on shard 0, and only if the log is on.
     pub persistence: Option<SaveReport>,
     /// The node's role and replication state.
     pub replication: ReplicationReport,
     /// Whether its files are being loaded.
     pub is_loading: bool,
-    /// Claims in the lock table.
+    /// The number of held and waiting locks on the shard's store.
     pub claims: usize,
     /// Requests that wait for answers of other shards.
     pub transactions: usize,
@@ -56,7 +56,7 @@ pub struct Summary {
     pub tracked_keys: usize,
     /// The number of tracking clients, summed over all tracked keys.
     pub tracked_items: usize,
-    /// Prefixes of keys that somebody listens for, on whatever shard.
+    /// The number of `BCAST` prefixes, counting the clients of all shards.
     pub tracked_prefixes: usize,
     /// Channels that sessions listen to; other shards may name the same.
     pub channels: Vec<Bytes>,
@@ -68,7 +68,7 @@ pub struct Summary {
     pub peak_bytes: usize,
     /// Bytes that its sessions hold.
     pub client_bytes: usize,
-    /// How long its commands took, if that was asked for.
+    /// The command latency histograms, if they were requested.
     pub histograms: Option<Histograms>,
 }
 
@@ -138,14 +138,14 @@ impl StoreFigures {
 }
 
 impl Shard {
-    /// What this shard tells about itself.
+    /// Returns a snapshot of this shard's statistics.
     pub fn summary(&self) -> Summary {
         let mut summary = self.counters();
         summary.set_topics(|topic| self.clients.subscriptions().names(topic).cloned().collect());
         summary
     }
 
-    /// Moves what the stores and the log have counted into the statistics.
+    /// Adds the shared-state access counts of the stores and the log to the statistics.
     pub(crate) fn gather_sharing(&mut self) {
         let totals = &mut self.metrics.stats().routing.sharing;
         totals[Sharing::LogLocks as usize] += self.durability.take_lock_count();
@@ -226,7 +226,7 @@ impl Shard {
         }
     }
 
-    /// What this shard knows of replication.
+    /// Builds the node's replication report. It is empty on shards other than 0.
     pub(in crate::exec) fn replication_report(&self) -> ReplicationReport {
         if self.env.id().0 > 0 {
             return ReplicationReport::default();

@@ -1,4 +1,4 @@
-//! Finds the row of a command by its name.
+//! Looks up a command's metadata and handler by name.
 
 use crate::exec::commands::NodeCommand;
 use crate::exec::scripting::ENGINE_COMMANDS;
@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 /// Longest name of a command or subcommand.
 const LONGEST_NAME: usize = 32;
 
-/// A command, wherever it runs. Copying it copies a reference.
+/// A reference to a command, implemented either by the engine or by the node.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler {
     /// Runs on keys.
@@ -21,23 +21,23 @@ pub enum Handler {
     Node(&'static NodeCommand),
 }
 
-/// A command that was found.
+/// The result of a command lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Found {
     /// The command.
     pub handler: Handler,
-    /// Its number, for counters kept in an array.
+    /// The command's index in the table, which also indexes its counters.
     pub index: usize,
 }
 
-/// How a command can be routed without the general path.
+/// Classifies a command for the single-key fast path and for batching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::exec) enum Class {
     /// Its first argument is its only key.
     OneKey,
-    /// The command needs the keys that it names, in one place.
+    /// The command needs all of its keys at once, so it cannot be split by store.
     Together,
-    /// The command does the same to each key.
+    /// The command treats each key independently, so it can be split by store and its replies joined.
     Split(Join),
     Script,
     Multi,
@@ -46,14 +46,14 @@ pub(in crate::exec) enum Class {
     Other,
 }
 
-/// What routing asks of every request, taken from the command's row.
+/// The properties of a command that routing checks for every request, precomputed from its metadata.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::exec) struct Traits {
     pub(in crate::exec) class: Class,
     pub(in crate::exec) may_write: bool,
     /// The command may be refused at `maxmemory`.
     pub(in crate::exec) may_grow: bool,
-    /// The command may need far more memory than its request has bytes.
+    /// Whether the command may allocate far more memory than the size of its request.
     pub(in crate::exec) may_amplify: bool,
 }
 
@@ -126,7 +126,7 @@ static ROWS: LazyLock<Rows> = LazyLock::new(Rows::new);
 #[derive(Debug)]
 struct Rows {
     by_name: HashMap<&'static str, usize, foldhash::fast::FixedState>,
-    /// Top-level commands and, behind them, subcommands.
+    /// The top-level commands and their subcommands.
     all: Vec<Named>,
     /// The routing traits of each command in `all`.
     traits: Vec<Traits>,
@@ -152,7 +152,7 @@ impl Remembered {
 
     #[inline]
     fn recall(&self, name: &[u8]) -> Option<Found> {
-        // Names are too short to pay for a call of `memcmp`.
+        // Compare byte by byte: names are too short for a `memcmp` call to pay off.
         let is_same = self.length == name.len() && self.name.iter().zip(name).all(|(a, b)| a == b);
         is_same.then_some(self.found)
     }
@@ -165,12 +165,12 @@ pub struct Named {
     pub full_name: &'static str,
     /// The command.
     pub handler: Handler,
-    /// Numbers of its subcommands in the table.
+    /// The table indexes of the subcommands.
     pub subcommands: Vec<usize>,
 }
 
 impl Named {
-    /// The syntax and the tips that the command declares. Only `COMMAND` asks for them, so they have no index.
+    /// The syntax and the tips that the command declares. Only `COMMAND` needs them, so a linear search suffices.
     pub(in crate::exec) fn usage(&self) -> (&'static str, &'static [Tip]) {
         let usage = match self.handler {
             Handler::Engine(_) => {
@@ -225,7 +225,7 @@ impl Rows {
     }
 
     fn add<H>(&mut self, row: &'static Row<H>, handler: fn(&'static Row<H>) -> Handler) {
-        // Engine and node may each have subcommands of one container (`MEMORY`): the second adds to the first.
+        // The engine and the node may both define subcommands of one command, such as `MEMORY`. They are merged into one entry.
         let known = self.by_name.get(row.name).copied();
         debug_assert!(
             known.is_none() || !row.subcommands.is_empty(),
@@ -256,7 +256,7 @@ impl Rows {
 }
 
 impl CommandTable {
-    /// The table of the rows of engine and node.
+    /// Creates the table of all engine and node commands.
     pub fn new() -> Self {
         Self {
             rows: &ROWS,
@@ -279,7 +279,7 @@ impl CommandTable {
         self.rows.traits[index]
     }
 
-    /// The command of this number.
+    /// The command at this table index.
     #[inline]
     pub(crate) fn found(&self, index: usize) -> Found {
         Found {
@@ -305,7 +305,7 @@ impl CommandTable {
         self.all().iter().map(speed).collect()
     }
 
-    /// The number of the top-level command `name` (any case).
+    /// The table index of the top-level command `name`, ignoring case.
     pub fn position(&self, name: &[u8]) -> Option<usize> {
         let mut lower = [0; LONGEST_NAME];
         self.rows
@@ -329,7 +329,7 @@ impl CommandTable {
         container.unwrap_or(named).handler.flags()
     }
 
-    /// The number of the command of this full name (`config|get`).
+    /// The table index of the command with this full name, such as `config|get`.
     pub fn position_of_full_name(&self, name: &str) -> Option<usize> {
         self.rows
             .all
@@ -402,7 +402,7 @@ fn unknown_subcommand(given: &[u8], container: &str) -> ErrorReply {
 }
 
 impl Found {
-    /// The command, which is known to run on keys.
+    /// Returns the engine command. Panics if this is a node command.
     #[inline]
     pub(in crate::exec) fn on_keys(self) -> &'static Command {
         match self.handler {
@@ -434,7 +434,7 @@ impl Handler {
         self.flags().kind()
     }
 
-    /// The flags of its row.
+    /// The command's flags.
     pub fn flags(self) -> Flags {
         match self {
             Self::Engine(row) => row.flags,

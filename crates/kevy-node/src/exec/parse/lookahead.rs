@@ -11,10 +11,10 @@ use kevy_proto::slot::SlotMap;
 
 /// A request with more arguments ends the window, and is decoded alone.
 const MOST_ARGUMENTS: usize = 1024;
-/// At this many arguments a window ends, also within a transaction.
+/// The lookahead stops at this many arguments in total, even within a transaction.
 const WINDOW_ARGUMENTS: usize = 4096;
 
-/// Requests that are decoded and have not run. Their spans refer to the input at work.
+/// The requests that were decoded ahead and have not run yet. Their spans refer to the input being processed.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Window {
     spans: Vec<Span>,
@@ -36,7 +36,7 @@ pub(in crate::exec) struct Decoded {
 }
 
 impl Decoded {
-    /// Its command, which runs on keys.
+    /// The request's command, which must be an engine command.
     #[inline]
     pub(in crate::exec) fn command(&self) -> &'static Command {
         self.found.on_keys()
@@ -65,7 +65,7 @@ impl Window {
         self.requests.get(self.taken)
     }
 
-    /// A request by its distance from the next.
+    /// The pending request at index `at`, where 0 is the next to run.
     #[inline]
     pub(in crate::exec) fn get(&self, at: usize) -> &Decoded {
         &self.requests[self.taken + at]
@@ -99,7 +99,7 @@ impl Window {
         self.taken += usize::from(!self.is_empty());
     }
 
-    /// The store of a request, if there is one that has a single key.
+    /// The store of pending request `at`, if it exists and is a single-key command.
     #[inline]
     pub(in crate::exec) fn single_store(&self, at: usize) -> Option<ShardId> {
         let request = self.requests.get(self.taken + at)?;
@@ -108,7 +108,8 @@ impl Window {
             .filter(|_| request.traits.class == Class::OneKey)
     }
 
-    /// The key of each request that has a single one, and the first of counted keys, such as a script's. Each with its store.
+    /// Yields the keys to prefetch, with their stores: the key of each single-key request, and the first key of each
+    /// request with `numkeys`.
     #[inline]
     pub(in crate::exec) fn keys<'a>(
         &'a self,
@@ -137,7 +138,7 @@ impl Window {
 }
 
 impl Shard {
-    /// Fills `window` from `position` on, up to the first request that is incomplete, unusual or no command.
+    /// Fills `window` from `position` on. Stops at a request that is incomplete, needs the full decoder, or is not a valid command.
     #[inline]
     pub(in crate::exec) fn look_ahead(
         &mut self,
@@ -167,7 +168,7 @@ impl Shard {
             if class == Class::OneKey {
                 store = Some(map.owner_of_key(args.at(1)));
             } else if matches!(class, Class::Multi | Class::Exec | Class::Other) {
-                // A batch takes a transaction only as a whole.
+                // Keep decoding up to `EXEC`, because a transaction can be batched only as a whole.
                 is_in_multi = class == Class::Multi && map.shards() > 1;
             }
             window.requests.push(Decoded {

@@ -5,10 +5,10 @@
 use crate::clients::{ReplyOrder, Session};
 use crate::shard::Shard;
 
-/// No reply is cut below this size, so the headers by which the replies of several stores are joined stay whole.
+/// No reply is truncated below this size, so the headers needed to merge the replies of several stores stay intact.
 const UNCUT_BYTES: usize = 64 * 1024;
 
-/// The limit on the reply of the running unit.
+/// The size limit on the reply of the running command, transaction or script.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplyLimit {
     pub(crate) bytes: usize,
@@ -26,7 +26,7 @@ impl Default for ReplyLimit {
 }
 
 impl ReplyLimit {
-    /// Counts a part of the reply that has left its buffer.
+    /// Deducts reply bytes that were moved out of the reply buffer from the remaining limit.
     pub(in crate::exec) fn spend(&mut self, bytes: usize) {
         self.is_exceeded |= bytes > self.bytes;
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -53,7 +53,7 @@ impl Shard {
         }
     }
 
-    /// The limit for the running command. Replies to a script are not output.
+    /// The reply size limit for the running command. Replies to `redis.call` are unlimited, since they are not client output.
     #[inline]
     pub(in crate::exec) fn command_reply_limit(&self) -> usize {
         if self.scripts.is_running() {

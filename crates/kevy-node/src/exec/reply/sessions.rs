@@ -82,7 +82,7 @@ impl Shard {
         self.close_if_overflowing(slot);
     }
 
-    /// A session runs nothing more, and is closed once it has the replies to what has run.
+    /// Stops a session from running more requests. It is closed once its pending replies are sent.
     pub(crate) fn end_session(&mut self, slot: Slot) {
         if let Some(mut session) = self.clients.take_session(slot) {
             self.clients.abandon_waiting(&mut session);
@@ -91,7 +91,7 @@ impl Shard {
         }
     }
 
-    /// Drops what is known of a session's output.
+    /// Drops a session's pending output.
     pub(in crate::exec) fn discard_output(&mut self, session: &mut Session) {
         session.replies = ReplyOrder::default();
         session.awaits_writable = false;

@@ -17,7 +17,7 @@ use kevy_proto::command::{self, Flags};
 use kevy_proto::ids::ConnectionId;
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 
-/// How many requests of a session may be under way, and how many bytes of them unsent. Beyond either it waits.
+/// A session waits once it has this many forwarded requests in flight, or this many unsent bytes of them.
 const FORWARDED_REQUESTS: usize = 1024;
 const FORWARDED_BYTES: usize = 1024 * 1024;
 
@@ -30,14 +30,15 @@ const READ_IS_SPLIT: ErrorReply = ErrorReply::text(
 );
 const TRANSACTION_IS_SPLIT: &str = "CROSSSCOPE its keys and watched keys are written by different members, or it also has a command without keys that would act on another member";
 
-/// Whether the session wants a read answered here. Only such reads are tracked.
+/// Whether a read is answered from this member's replicated data: after `READONLY`, or with tracking, which covers only local reads.
 fn reads_own_copy(session: &Session, kind: Kind) -> bool {
     matches!(kind, Kind::Read | Kind::BlockingRead)
         && (session.client.readonly || session.tracking.is_some())
         && session.forwarded.watch.is_none()
 }
 
-/// The commands without keys that may be part of a forwarded transaction: they neither change a link's session nor concern the member.
+/// Whether a keyless command may be part of a forwarded transaction. It must not change the connection's state or act
+/// on a particular member.
 fn is_stateless(session: &Session, kind: command::Kind, args: Args<'_>) -> bool {
     if kind == command::Kind::Select {
         return parse_i64(args.at(1)) == Some(session.selection.database.into());
@@ -56,7 +57,7 @@ pub(in crate::exec) fn push_keys<'a>(command: &Command, args: Args<'a>, keys: &m
     keys.extend(positions.into_iter().map(|at| args.at(at)));
 }
 
-/// What a request means for forwarding.
+/// Classifies a request for forwarding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Read,
@@ -157,7 +158,7 @@ impl Shard {
         }
     }
 
-    /// Whether a request is forwarded, or has to wait for those that were; none if it runs here now.
+    /// Decides whether a request is forwarded, or waits for earlier forwarded requests. Returns `None` if it runs here now.
     #[inline(never)]
     pub(in crate::exec) fn prepare_forwarding(
         &mut self,
@@ -188,7 +189,7 @@ impl Shard {
         member.map(Next::Forward)
     }
 
-    /// The member to which a request goes, unless it is this one's to answer.
+    /// The member to forward a request to, or `None` if this member answers it.
     fn destination(
         &self,
         session: &Session,
@@ -215,7 +216,7 @@ impl Shard {
         (!is_split).then_some(member)
     }
 
-    /// A transaction goes where all of its keys are written, the watched ones included.
+    /// The member to forward a transaction to: the writer of all its keys, including the watched ones.
     fn destination_of_exec(&self, session: &Session, queue: &Queue) -> Option<usize> {
         let watch = session.forwarded.watch;
         if let Some(hop) = watch.filter(|_| self.is_watch_lost(session)) {
@@ -249,7 +250,7 @@ impl Shard {
         (keys, is_tied_here)
     }
 
-    /// Whether another member writes some of `keys`, and the request cannot go there whole.
+    /// Whether another member writes some of `keys`, but the request cannot be forwarded to it as a whole.
     fn is_split(&self, keys: &[&[u8]], is_tied_here: bool) -> bool {
         self.scopes.as_ref().is_some_and(|scoping| {
             let is_foreign = |key: &&[u8]| scoping.foreign_writer(&[key]).is_some();
@@ -257,8 +258,8 @@ impl Shard {
         })
     }
 
-    /// The other member that writes all of `keys`, if it is up and has a client port. Another member's request only follows a move
-    /// from here, so it cannot go round in circles.
+    /// The other member that writes all of `keys`, if it is up and has a client port. An already forwarded request is
+    /// forwarded again only if its scope has moved away from here, which prevents loops.
     fn reachable_writer(&self, session: &Session, keys: &[&[u8]]) -> Option<usize> {
         let scoping = self.scopes.as_ref()?;
         if session.forwarded.is_link && !scoping.passes_on(keys, self.env.now().monotonic) {
@@ -270,7 +271,7 @@ impl Shard {
         (member.is_up && !member.is_embedded).then_some(writer)
     }
 
-    /// Why a request that was not forwarded cannot run here either. A copy here may lack what the client has just written.
+    /// Returns the error for a request that can neither be forwarded nor run here. The local data may lack the client's forwarded writes.
     pub(in crate::exec) fn refusal_after_forwarding(
         &mut self,
         session: &mut Session,
@@ -308,7 +309,7 @@ impl Shard {
         }
     }
 
-    /// Sends a request to `member`, and keeps the place of its reply.
+    /// Sends a request to `member`, and reserves a position for its reply.
     pub(in crate::exec) fn forward(
         &mut self,
         session: &mut Session,
@@ -351,7 +352,7 @@ impl Shard {
                 link.share_libraries(libraries, now);
             }
             for (digest, source) in &scripts {
-                // Load the script first: a `NOSCRIPT` error would leave half of a transaction.
+                // Load the script first: a `NOSCRIPT` error would leave a transaction partly applied.
                 link.load_script(*digest, source, queue.is_some());
             }
             if queue.is_some() || kind == Kind::Watch {
@@ -422,7 +423,7 @@ impl Shard {
         }
     }
 
-    /// Fails what waits for members that are down. Part of the cron.
+    /// Fails the forwarded requests that wait for members that are down. The cron calls this.
     pub(crate) fn abandon_silent_writers(&mut self) {
         if let (Some(scoping), Some(group)) = (&mut self.scopes, &self.shared.group) {
             let view = group.view();

@@ -38,7 +38,7 @@ impl Shard {
         self.is_at_other_port(session) && !self.exec.serves_all_slots
     }
 
-    /// The reply to a command that [`Shard::is_redirected`].
+    /// The `MOVED` error for a command for which [`Shard::is_redirected`] is true.
     pub(in crate::exec) fn redirection(&self, session: &Session, args: Args<'_>) -> ErrorReply {
         self.moved(session, args.at(self.exec.plan.keys()[0].0))
     }

@@ -1,4 +1,4 @@
-//! Where a client of a shard's port is sent: to the shard that owns the key, on the member that writes.
+//! `MOVED` redirections on per-shard ports. They point to the shard that owns the key, on the primary.
 
 use super::forward::{may_write, push_keys};
 use crate::base::ConnectionKind;
@@ -25,7 +25,8 @@ enum LocalCommands {
 }
 
 impl Shard {
-    /// The group, if cluster clients can get all keys from its primary. Otherwise this server is a cluster of its own.
+    /// The replication group to present to cluster clients, if they can get all keys from its primary. With `None`,
+    /// this server presents itself as the whole cluster.
     pub(in crate::exec) fn cluster_view(&self) -> Option<Arc<GroupView>> {
         let view = self.shared.group.as_ref()?.view();
         view.master().is_in_cluster.then_some(view)
@@ -38,7 +39,7 @@ impl Shard {
             .is_some_and(|view| view.master().map != view.own().map)
     }
 
-    /// Whether the session's port acts as a node of its own (`[cluster] node_local`).
+    /// Whether the session's port acts as a separate Redis Cluster node (`[cluster] node_local`).
     #[inline]
     pub(in crate::exec) fn is_node_local(&self, session: &Session) -> bool {
         matches!(session.peer.door, ConnectionKind::Shard(_)) && self.env.is_node_local()
@@ -65,7 +66,7 @@ impl Shard {
         ErrorReply::Moved { slot, address }
     }
 
-    /// Host and port at which clients reach `shard` of this process: as announced, else where this client came in.
+    /// The host and port at which clients reach `shard`. The host is `announce_host`, or else the address that this client connected to.
     pub(in crate::exec) fn own_endpoint(&self, shard: ShardId, session: &Session) -> (String, u16) {
         let seen = || {
             let ip = session.peer.local_ip;
@@ -154,7 +155,7 @@ impl Shard {
     }
 }
 
-/// The key by which a command is routed, unless a follower may run it.
+/// Returns the key by which to redirect a command to the primary, or `None` if the follower may run it.
 fn key_for_primary(handler: Handler, args: Args<'_>, takes: LocalCommands) -> Option<&[u8]> {
     match handler {
         // Only the primary reaches the subscribers of all members.

@@ -1,7 +1,7 @@
 //! Commands that wait for keys (decision 0006).
 //!
-//! A command that finds nothing queues itself in the stores of its keys, under the same latches. The unit that changes such a
-//! key runs the waiting commands again before it releases its latches, and mails their replies.
+//! A command that finds nothing queues itself in the stores of its keys, under the same latches. A command, transaction or script that
+//! changes such a key retries the waiting commands before it releases its latches, and sends their replies.
 
 use super::keys::Call;
 use crate::clients::{Asker, Mail, Selection, Session};
@@ -41,8 +41,8 @@ impl Shard {
         }
     }
 
-    /// Whether a blocked client needs the permit even for one store: its reply must be ordered among messages, or
-    /// serving it may unblock others.
+    /// Whether a blocked client needs the process-wide permit even for one store: its reply must be ordered among push
+    /// messages, or serving it may unblock others.
     pub(in crate::exec) fn waits_in_order(&self, session: &Session, command: &Command) -> bool {
         self.shards() > 1 && (session.is_listening() || command.kind() == Kind::Transfer)
     }
@@ -90,8 +90,8 @@ impl Shard {
         waiter
     }
 
-    /// Serves the waiters of the keys that the unit has changed. A write that may unblock a client holds what the
-    /// client [`Needs`]; after expiry and eviction an ordered client is left to [`Shard::serve_postponed`].
+    /// Serves the clients blocked on the keys that have just changed. A client's write already holds the locks for that
+    /// ([`Needs`]). Expiry and eviction may not, and leave such clients to [`Shard::serve_postponed`].
     #[inline]
     pub(in crate::exec) fn serve_waiters(&mut self) {
         if self.clients.has_ready_keys() {
@@ -110,7 +110,7 @@ impl Shard {
         self.clients.postpone_ready_keys(postponed);
     }
 
-    /// Serves the waiters of keys that changed outside of a client's write; whether there were any.
+    /// Serves the clients blocked on keys that changed outside of a client's write. Returns whether there were any such keys.
     pub(in crate::exec) fn serve_postponed(&mut self) -> bool {
         if !self.clients.has_ready_keys() || self.exec.parking.awaits_opening() {
             return false;
@@ -135,7 +135,7 @@ impl Shard {
             .postpone_ready_keys(keys.into_iter().map(|key| (id, key)).collect());
     }
 
-    /// Serves the clients blocked on one key. Returns false if one of them needs a store that the unit cannot latch.
+    /// Serves the clients blocked on one key. Returns false if one of them needs locks that this shard does not hold.
     fn serve_key(&mut self, id: ShardId, key: KeyRef<'_>) -> bool {
         let (store, now) = (self.stores.get(id), self.env.now());
         store.keyspace.select(key.database);
@@ -167,7 +167,7 @@ impl Shard {
         }
     }
 
-    /// A blocked request without the keys whose stores the unit cannot latch, if it has such keys.
+    /// Rebuilds a blocked request with only the keys of latched stores. Returns `None` if all of its stores are latched.
     fn narrow_request(&self, waiter: &BlockedRequest) -> Option<RequestBuffer> {
         if waiter.stores.iter().all(|id| self.stores.reaches(*id)) {
             return None;

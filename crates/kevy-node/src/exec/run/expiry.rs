@@ -5,12 +5,12 @@ use crate::metrics::latency::Event;
 use crate::shard::Shard;
 use kevy_engine::keyspace::ExpiryMode;
 
-/// How many expired keys are removed in one turn, for each step of `active-expire-effort`.
+/// How many expired keys one event-loop iteration removes, per level of `active-expire-effort`.
 pub const EXPIRED_PER_TURN: usize = 200;
 
 impl Shard {
-    /// Removes keys that have expired. If more are due it goes on in the next turn, with a budget that grows with the writes
-    /// in between, so that no load outruns it.
+    /// Removes expired keys. If more are due, it continues in the next event-loop iteration. The budget then grows by
+    /// the expiring keys added in between, so that writes cannot outpace it.
     pub(crate) fn expire(&mut self) {
         // Latch before reading the role: a change of role is published first, and then latches every store.
         self.own_store();
@@ -41,7 +41,7 @@ impl Shard {
         self.commit_own_effects();
     }
 
-    /// Continues expired keys that the last turn has left.
+    /// Continues active expiry if the last step left expired keys.
     pub(crate) fn continue_expiry(&mut self) {
         if self.exec.expiry_backlog.is_some() {
             self.expire();

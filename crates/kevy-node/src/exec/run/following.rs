@@ -1,4 +1,5 @@
-//! Lends the stores to the member, which reads scopes for followers and applies those of other writers. Each step is a unit.
+//! Gives the `kevy-member` state machine access to the stores. It reads scopes for followers and applies other writers'
+//! changes, in atomic steps.
 
 use crate::clients::Asker;
 use crate::exec::Intent;
@@ -12,14 +13,15 @@ use kevy_proto::domain::Note;
 use kevy_proto::ids::ShardId;
 use std::time::Duration;
 
-/// The time budget of one turn for scope replication. Without it, each of the turn's several log writes would allow another step.
+/// The time budget for scope replication per event-loop iteration. Without it, each of the iteration's log writes would
+/// allow another step.
 const TIME_PER_TURN: Duration = Duration::from_millis(1);
 
 /// A shard that has latched all stores.
 struct Lent<'a>(&'a mut Shard);
 
 impl Shard {
-    /// Whether the log takes what other members write.
+    /// Whether this node can currently apply and log other members' writes.
     fn may_follow(&self) -> bool {
         let is_congested = self.durability.is_log_congested()
             || self.stores.admission_elsewhere().is_congested
@@ -33,7 +35,8 @@ impl Shard {
         control.is_some_and(|control| control.has_work(|| self.may_follow()) && is_open())
     }
 
-    /// Lets the member take one step. Behind a slow script it takes none, and heartbeats go on. Returns whether it had work.
+    /// Runs one step of scope replication. During a slow script the step is skipped, so that heartbeats continue.
+    /// Returns whether there was work.
     pub(crate) fn work_for_member(&mut self) -> bool {
         if !self.has_work_for_member() || self.exec.member_time >= TIME_PER_TURN {
             return false;
@@ -48,7 +51,7 @@ impl Shard {
             self.stores.effects().want(true);
             let (may_write, now) = (self.may_follow(), self.env.now());
             control.member().work(&mut Lent(self), may_write, now);
-            // The records of this step may have waiters and notifications.
+            // The changes applied in this step may unblock clients and cause notifications.
             self.end_unit(&mut Dependencies::default());
             if let Some(scoping) = &mut self.scopes {
                 scoping.put_control(control);
@@ -116,7 +119,7 @@ impl kevy_member::Stores for Lent<'_> {
 }
 
 impl kevy_member::group::Host for Lent<'_> {
-    /// Logs all pending commits. No batch pins an epoch, since the permit is held and the queues have run.
+    /// Logs all pending commits. No batch can hold any back, since this shard has the permit and has drained the stores' queues.
     fn log_commits(&mut self) -> bool {
         let Shard {
             env,

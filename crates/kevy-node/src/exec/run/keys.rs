@@ -1,4 +1,4 @@
-//! Runs a command of the engine on the stores of its keys, within a unit.
+//! Runs an engine command on the latched stores of its keys.
 
 use crate::base::Mutation;
 use crate::shard::Shard;
@@ -15,12 +15,12 @@ pub(in crate::exec) struct Call<'a> {
     pub(in crate::exec) command: &'static Command,
     pub(in crate::exec) args: Args<'a>,
     pub(in crate::exec) version: RespVersion,
-    /// The reply goes straight to a session's output, which takes its attachments afterwards.
+    /// Whether large values may be shared with the reply instead of copied. The reply must then go straight to a session's output.
     pub(in crate::exec) may_attach: bool,
 }
 
 impl Call<'_> {
-    /// The same call, for a reply that is joined with others.
+    /// The same call with values copied into the reply, which is to be merged with other stores' replies.
     pub(in crate::exec) fn for_part(self) -> Self {
         let may_attach = false;
         Self { may_attach, ..self }
@@ -28,7 +28,7 @@ impl Call<'_> {
 }
 
 impl Shard {
-    /// Runs a command of an `EXEC`, a script or a waiter, and appends its reply. Returns what it would wait for.
+    /// Runs a command of an `EXEC`, a script or a blocked client, and appends its reply. Returns the wait condition if it would block.
     pub(in crate::exec) fn run_command(
         &mut self,
         command: &'static Command,
@@ -37,7 +37,8 @@ impl Shard {
         out: &mut BytesMut,
     ) -> Option<Box<Wait>> {
         self.plan(command, args);
-        // Should the analysis of a script ever be wrong, that fails the script and not the process.
+        // If static analysis wrongly found that a script uses only its declared keys, fail the script instead of
+        // panicking on an unlatched store.
         let is_confined = !self.stores.is_exclusive()
             || (self.env.is_mutant(Mutation::HalfRunScript) && !self.stores.held().is_empty());
         if is_confined
@@ -130,7 +131,7 @@ impl Shard {
         ran
     }
 
-    /// Runs a command and records its effects. The caller has already switched effects on or off for the store.
+    /// Runs a command and records its effects. The caller has already enabled or disabled the collection of effects.
     #[inline]
     pub(in crate::exec) fn run_and_record(
         &mut self,
@@ -188,7 +189,7 @@ impl Shard {
         ran.map(|()| context.wait)
     }
 
-    /// `MGET` is frequent enough for a loop of its own, which writes straight to the reply.
+    /// Runs a multi-store `MGET`. It is frequent enough for a dedicated loop that writes straight to the reply.
     fn run_mget(&mut self, call: Call<'_>, out: &mut BytesMut) {
         let plan = std::mem::take(&mut self.exec.plan);
         let keys = plan.keys();
@@ -202,7 +203,7 @@ impl Shard {
         self.exec.plan = plan;
     }
 
-    /// Appends what `MGET` replies for keys of one store. `end` is told where each reply ends.
+    /// Appends the `MGET` elements for keys of one store, and calls `end` with the end offset of each.
     #[inline]
     pub(in crate::exec) fn reply_strings<'a>(
         &mut self,

@@ -1,4 +1,4 @@
-//! Takes latches and the permit. Whoever latches a store runs its queued parts before using it.
+//! Acquires store latches and the process-wide permit. A shard that latches a store runs its queued batch work before using it.
 
 use crate::base::Mutation;
 use crate::shard::Shard;
@@ -28,7 +28,7 @@ impl Shard {
         false
     }
 
-    /// Latches the wanted stores. A client that may wait for keys of several is registered under the permit.
+    /// Latches the wanted stores. A command that may block on keys of several stores also takes the process-wide permit.
     #[inline]
     pub(in crate::exec) fn acquire(&mut self, may_wait: bool) -> Result<(), Unavailable> {
         let wanted = &self.exec.unit.wanted;
@@ -52,7 +52,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes the permit and every store, for a unit that does not know which it will use beside the wanted ones.
+    /// Takes the permit and every store, for a request that may use stores other than the wanted ones.
     pub(in crate::exec) fn acquire_all(&mut self) -> Result<(), Unavailable> {
         self.acquire_permit()?;
         if !self.stores.is_exclusive() {
@@ -64,7 +64,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Takes the permit in place of the unit's stores.
+    /// Releases the stores in use, and takes the process-wide permit.
     #[inline]
     pub(in crate::exec) fn acquire_permit(&mut self) -> Result<(), Unavailable> {
         self.stores.release_stores();
@@ -74,7 +74,7 @@ impl Shard {
         self.wait_unless_busy(|stores| Ok(stores.wait_for_permit()))
     }
 
-    /// Shares the permit in place of whatever is held.
+    /// Releases all locks, and takes the process-wide permit in shared mode.
     pub(in crate::exec) fn share_permit(&mut self) -> Result<(), Unavailable> {
         self.stores.release();
         if !self.stores.try_share_permit() {
@@ -101,7 +101,7 @@ impl Shard {
         if self.stores.try_latch(id) {
             return Ok(());
         }
-        // A request gives way to one slow command. If it did so to each, a series of them would starve it.
+        // A request backs off after a timeout only on its first attempt. If it always did, a series of slow commands would starve it.
         let has_given_way = self.exec.parking.is_retrying();
         if self.stores.is_stalled(id) {
             self.stores.release();
@@ -136,7 +136,7 @@ impl Shard {
         waited.inspect_err(|_| self.stores.release())
     }
 
-    /// Waits for as long as it takes. Behind a slow script clients are answered meanwhile, so that one of them can end it.
+    /// Retries `wait` until it succeeds. During a slow script it answers clients meanwhile, so that one of them can kill the script.
     #[cold]
     fn wait_while_serving(&mut self, wait: impl Fn(&mut Stores) -> bool) {
         while !wait(&mut self.stores) {
@@ -154,7 +154,7 @@ impl Shard {
         }
     }
 
-    /// Outside of units: latches one store in place of whatever is held.
+    /// Releases all locks, latches one store and runs its queued batch work. Must not be called during a command.
     pub(crate) fn latch_alone(&mut self, id: ShardId) -> &mut Store {
         self.stores.release();
         self.latch_while_serving(id);
@@ -162,7 +162,7 @@ impl Shard {
         self.stores.get(id)
     }
 
-    /// Outside of units: takes the permit in place of whatever is held.
+    /// Releases all locks and takes the process-wide permit. Must not be called during a command.
     pub(crate) fn take_permit(&mut self) {
         self.stores.release();
         if !self.stores.try_permit() {
@@ -170,7 +170,7 @@ impl Shard {
         }
     }
 
-    /// Outside of units: takes the permit and every store.
+    /// Takes the process-wide permit and latches every store. Must not be called during a command.
     pub(crate) fn latch_all(&mut self) {
         self.take_permit();
         let Ok(()) = self.latch_every_store::<std::convert::Infallible>(|shard, id| {
@@ -179,7 +179,7 @@ impl Shard {
         });
     }
 
-    /// As [`Shard::latch_all`], but gives up after a few milliseconds. What it has got stays held.
+    /// Like [`Shard::latch_all`], but gives up after a few milliseconds. The locks acquired until then stay held.
     pub(crate) fn try_latch_all(&mut self) -> bool {
         self.stores.release();
         let latch = |shard: &mut Self, id| {
@@ -191,8 +191,8 @@ impl Shard {
             && self.latch_every_store(latch).is_ok()
     }
 
-    /// Begins a unit on the latched stores: fixes its place in the order, its time and what it may do. Returns false if
-    /// that needs the permit.
+    /// Begins a command, transaction or script on the latched stores: fixes its time, runs earlier queued batch work,
+    /// and refreshes the restrictions. Returns false if that needs the permit and another shard holds it.
     #[inline]
     pub(in crate::exec) fn begin_unit(&mut self) -> bool {
         // The clock is read before the queues, so a batch that is queued afterwards cannot have an earlier time.
@@ -211,7 +211,7 @@ impl Shard {
         }
         let held = SmallVec::<[_; 8]>::from_slice(self.stores.held());
         if held.len() > 1 && !self.stores.has_permit() {
-            // If all queues are empty after these parts have run, the unit is ordered at that moment and needs no permit.
+            // If all queues are empty after this, the command is serialized at that moment and does not need the permit.
             held.iter().for_each(|id| self.run_parts(*id));
             self.env.set_unix(self.stores.time());
             if !self.shared.queues.has_parts(&held) {

@@ -1,4 +1,4 @@
-//! `WATCH` and `EXEC`. The queued commands run one after the other in one unit.
+//! `WATCH` and `EXEC`. The queued commands run one after the other, atomically.
 
 use crate::clients::{Queue, Queued, ReplyMode, Session, State};
 use crate::exec::admit::queue::aborted_because;
@@ -13,7 +13,7 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply};
 use std::collections::VecDeque;
 
-/// What a watched key costs beside the copies of its name, by estimate.
+/// The estimated memory of a watched key, excluding the copies of its name.
 const WATCH_BYTES: usize = 400;
 const TOO_MANY_WATCHES: ErrorReply = ErrorReply::text(
     "ERR too many watched keys for client-query-buffer-limit; the next EXEC will fail",
@@ -22,7 +22,7 @@ const NO_MONITOR: ErrorReply =
     ErrorReply::text("ERR MONITOR isn't allowed for DENY BLOCKING client");
 
 impl Shard {
-    /// Lets the session watch `keys`. Beside a slow script, which may be changing them, they count as changed.
+    /// Makes the session watch `keys`. During a slow script, which may be changing them, they count as changed.
     pub(in crate::exec) fn watch(
         &mut self,
         session: &mut Session,
@@ -51,7 +51,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Ends all watches of the session within its `EXEC`; whether a watched key has changed.
+    /// Ends all watches of the session during its `EXEC`. Returns whether a watched key has changed.
     fn end_watches(&mut self, session: &mut Session) -> bool {
         let mut is_hit = session.has_failed_watch;
         for id in session.take_watched_stores(&self.env) {
@@ -111,7 +111,7 @@ impl Shard {
         Ok(Outcome::Later)
     }
 
-    /// Appends the reply of one command, or returns what other shards have to be asked for it.
+    /// Runs one queued command and appends its reply, or returns the query that other shards must answer first.
     fn run_queued(
         &mut self,
         session: &mut Session,

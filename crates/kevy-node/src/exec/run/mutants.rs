@@ -1,4 +1,4 @@
-//! The simulator's deliberate mistakes in running a unit. Without the feature `mutations` none of this runs.
+//! Bugs (mutants) that the simulator injects into command execution. Without the feature `mutations` none of this runs.
 
 use super::keys::Call;
 use crate::base::Mutation;
@@ -10,24 +10,24 @@ use kevy_proto::resp::{Args, Encoder};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long a mutant keeps an epoch pinned. It models a thread that is descheduled.
+/// How long an injected bug keeps a commit epoch out of the log. It models a descheduled thread.
 const PIN_TIME: Duration = Duration::from_millis(10);
 
-/// What a mutant keeps between turns.
+/// The state that injected bugs keep across event-loop iterations.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Mutants {
     /// An epoch that stays pinned, and until when.
     pinned: Option<(u64, Instant)>,
-    /// One store's share of the primary's last entries.
+    /// The primary's latest effects for one store, which the `ShardAhead` bug applies late.
     pub(in crate::exec) withheld: Records,
 }
 
 impl Shard {
-    /// Commits the staged effects in the wrong epochs, if this is such a mutant. Returns whether it has.
+    /// Commits the staged effects in the wrong epochs, if that bug is injected. Returns whether it did.
     #[inline]
     pub(super) fn commit_as_mutant(&mut self) -> bool {
         if self.env.is_mutant(Mutation::EarlyEpoch) {
-            // The shard keeps this epoch for its next units, which have not taken their latches yet.
+            // The bug: later commands reuse this epoch, although it was chosen before they took their latches.
             let epoch = self.pin_for_a_while();
             self.commit_held(epoch);
             return true;
@@ -48,7 +48,7 @@ impl Shard {
         false
     }
 
-    /// Acknowledges a write's part in store `id` without running it, if this is such a mutant. Returns whether it has.
+    /// Acknowledges a write without running it on store `id`, if that bug is injected. Returns whether it did.
     #[inline]
     pub(super) fn skip_part_as_mutant(
         &self,
@@ -65,7 +65,7 @@ impl Shard {
         skips
     }
 
-    /// Drops the entries that the first key's store has borrowed, if this is such a mutant.
+    /// Drops the entries that the first key's store has borrowed from other stores, if that bug is injected.
     #[inline]
     pub(super) fn lose_loans_as_mutant(&mut self, names: Args<'_>, keys: &[(usize, ShardId)]) {
         if self.env.is_mutant(Mutation::LostEntries) {
@@ -86,7 +86,7 @@ impl Shard {
         self.exec.mutants.pinned.get_or_insert_with(pin).0
     }
 
-    /// Releases the epoch that a mutant has kept for long enough.
+    /// Unpins the epoch that an injected bug holds, once `PIN_TIME` has passed.
     pub(crate) fn end_turn_as_mutant(&mut self) {
         let now = self.env.now().monotonic;
         if let Some((epoch, _)) = self.exec.mutants.pinned.take_if(|(_, until)| *until <= now) {

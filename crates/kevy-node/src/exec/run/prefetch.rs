@@ -22,12 +22,12 @@ const COMMAND_KEYS: usize = 512;
 const SHORT_WRITE_ARGUMENTS: usize = 17;
 /// Prefetching is off below this many keys in the process, since they fit in the CPU cache.
 const FEWEST_KEYS: usize = 8192;
-/// The first request of a connection is looked at only if it has no more arguments.
+/// A connection's first request is prefetched only if it has at most this many arguments.
 const MOST_ARGUMENTS: usize = 64;
 /// Longer keys are not worth hashing twice.
 const LONGEST_KEY_BYTES: usize = 256;
 
-/// What a shard keeps to prefetch.
+/// A shard's state for prefetching keys into the CPU cache.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Prefetcher {
     is_worthwhile: bool,
@@ -35,24 +35,24 @@ pub(in crate::exec) struct Prefetcher {
     /// which stalls the processor.
     keys: Vec<Prefetch>,
     stores: Vec<ShardId>,
-    /// Where the last keys were found, and how many of those places were used.
+    /// The table positions of the keys prefetched last, and how many of these hints were consumed.
     found: Vec<Prefetch>,
     used: usize,
-    /// How many of the next commands with several keys were prefetched with their window.
+    /// How many upcoming multi-key commands were already prefetched together with their pipeline.
     covered_commands: usize,
     /// A scratch buffer, kept to reuse its allocation.
     spans: Vec<Span>,
 }
 
 impl Prefetcher {
-    /// Frees the room that a request with many keys has taken.
+    /// Shrinks the buffers, which a request with many keys may have grown.
     pub(in crate::exec) fn release_buffers(&mut self) {
         self.keys.shrink_to_fit();
         self.stores.shrink_to_fit();
         (self.found, self.used, self.spans) = (Vec::new(), 0, Vec::new());
     }
 
-    /// Starts to prefetch a key, with its segment of the table.
+    /// Runs the first prefetch stage for a key, which loads its hash table segment.
     #[inline]
     fn begin(&mut self, id: ShardId, keyspace: &Keyspace, key: &[u8]) {
         self.stores.push(id);
@@ -72,7 +72,7 @@ impl Prefetcher {
         is_latched
     }
 
-    /// Takes the first step for all keys of the short writes, such as `MSET`, with which a window begins.
+    /// Starts prefetching all keys of the short multi-key writes, such as `MSET`, at the front of the window.
     #[inline(never)]
     fn begin_short_writes(
         &mut self,
@@ -141,7 +141,7 @@ impl Shard {
         self.exec.prefetcher.is_worthwhile = keys * usize::from(self.shards()) >= FEWEST_KEYS;
     }
 
-    /// Prefetches the keys at these positions of `args`, from stores that the unit reaches.
+    /// Prefetches the keys at these positions of `args`. Their stores must be latched.
     #[inline]
     pub(in crate::exec) fn prefetch_keys(
         &mut self,
@@ -185,7 +185,7 @@ impl Shard {
         }
     }
 
-    /// Prefetches keys of the only store of the unit.
+    /// Prefetches keys of store `id`, the only store in use.
     #[inline]
     pub(in crate::exec) fn prefetch_in(&mut self, id: ShardId, keys: &[&[u8]]) {
         let prefetcher = &mut self.exec.prefetcher;
@@ -206,7 +206,7 @@ impl Shard {
         }
     }
 
-    /// Between two units: prefetches the keys of a new window, up to the first whose store another shard has latched.
+    /// Prefetches the keys of newly decoded requests, up to the first whose store another shard has latched. Called between commands.
     pub(in crate::exec) fn prefetch_window(
         &mut self,
         session: &Session,
@@ -234,9 +234,9 @@ impl Shard {
         self.stores.release_stores();
     }
 
-    /// Between two handlers: prefetches the first argument of the request at the start of each input, which is usually its key.
+    /// Prefetches the first argument, usually the key, of each connection's first request. Called before those inputs are handled.
     pub(crate) fn prefetch_inputs<'a>(&mut self, inputs: impl Iterator<Item = (Slot, &'a [u8])>) {
-        // In these cases only the own store is prefetched. The shards that run the other parts prefetch theirs.
+        // These requests are likely to be batched, so prefetch only from this shard's store. The other shards prefetch their own keys.
         let only = (self.is_gathering() || self.has_many_active()).then(|| self.env.id());
         if !self.exec.prefetcher.is_worthwhile || !self.stores.has_joined() {
             return;

@@ -1,12 +1,12 @@
-//! Loads initial keys and libraries into a server without a log. Shard 0 does it before its first turn, when no other
-//! shard can reach a store.
+//! Loads initial keys and libraries into a server without a log. Shard 0 does it before its event loop starts, when no
+//! other shard can access a store.
 
 use crate::shard::Shard;
 use kevy_engine::keyspace::Detached;
 use kevy_proto::resp::{Args, ErrorReply};
 
 impl Shard {
-    /// On shard 0, before its first turn: puts a key into its owner's store. Nothing is logged.
+    /// Inserts a key into its store without logging it. Call it on shard 0, before the event loop starts.
     #[doc(hidden)]
     pub fn preload_key(&mut self, entry: Detached) {
         let owner = self.env.map().owner_of_key(entry.key());
@@ -14,7 +14,7 @@ impl Shard {
         self.stores.release();
     }
 
-    /// On shard 0, before its first turn: loads a function library. Nothing is logged.
+    /// Loads a function library without logging it. Call it on shard 0, before the event loop starts.
     ///
     /// # Errors
     /// The library cannot be loaded.

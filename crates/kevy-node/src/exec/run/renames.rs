@@ -1,7 +1,8 @@
-//! A `RENAME` or `MOVE` that would log a large value in one turn waits until the value is staged (decision 0018).
+//! A `RENAME` or `MOVE` that would log a large value all at once waits until the value is *staged*: logged in chunks
+//! under a hidden key (decision 0018).
 //!
-//! The session's shard copies the value into the log, a piece at a time. No key is locked meanwhile. Then the
-//! request runs as any other, and the engine uses what is staged if that is still valid.
+//! The session's shard copies the value into the log, one chunk (piece) at a time. No key is locked meanwhile. Then the
+//! request runs normally, and the engine uses the staged copy if it is still valid.
 
 use super::replica_window::ReplicaWindow;
 use crate::base::{Mutation, NodeEvent, Slot};
@@ -23,24 +24,24 @@ use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many sessions of a shard have values staged at a time. The others wait in line.
+/// How many sessions of a shard may copy large values to the log at a time. The others wait in line.
 const STAGING_SESSIONS: usize = 4;
 /// How many renames of one `EXEC` or script are staged.
 pub(in crate::exec) const RENAMES_PER_REQUEST: usize = 8;
 /// How often staging a value is attempted. A value that keeps being replaced is then logged in one piece.
 const ATTEMPTS: u32 = 3;
-/// How many pieces of a session may wait for the disk or for replicas. Other clients' replies wait behind them.
+/// How many logged chunks of a session may wait for the disk or for replicas. They delay other clients' replies.
 const UNSETTLED_PIECES: usize = 4;
-/// How long a session rests when a step could do nothing.
+/// How long a session pauses after a step that made no progress.
 const REST: Duration = Duration::from_millis(1);
 
-/// The sessions of one shard that wait for stagings. A session is here at most once.
+/// The sessions of one shard that wait while large values are copied to the log. Each is listed at most once.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Renames {
     waiting: VecDeque<Waiter>,
     /// Counts steps, so that sessions take turns.
     steps: usize,
-    /// The session whose next request has waited, and runs now.
+    /// The session whose wait has ended, and whose request is running now.
     admitted: Option<ConnectionId>,
 }
 
@@ -49,20 +50,20 @@ struct Waiter {
     connection: ConnectionId,
     slot: Slot,
     renames: Vec<Rename>,
-    /// The epochs in which the session's latest pieces were logged.
+    /// The commit epochs of the chunks that the session logged last.
     pieces: VecDeque<u64>,
     replicas: ReplicaWindow<Piece>,
     rests_until: Instant,
 }
 
-/// The position of a staged piece in the streams to replicas and followers.
+/// The position of one chunk of a large value in the streams to replicas and followers.
 #[derive(Debug)]
 struct Piece {
     /// The stream offset just before the piece.
     offset: u64,
     epoch: u64,
     scopes: ScopeSet,
-    /// The position in the scope's feed after the piece, known once its epoch is logged.
+    /// The position after the chunk in its scope's replication stream, known once the chunk is logged.
     written: OnceCell<Written>,
 }
 
@@ -87,7 +88,7 @@ fn keys_of<'a>(command: &Command, args: Args<'a>) -> (&'a [u8], &'a [u8]) {
     (args.at(1), args.at(if is_move(command) { 1 } else { 2 }))
 }
 
-/// Whether the value must be staged. `source` has the old key's database selected.
+/// Whether the value must be logged in chunks before the rename. `source` has the old key's database selected.
 fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &[u8])) -> bool {
     if is_move(command) {
         source.move_needs_staging(from)
@@ -97,8 +98,7 @@ fn needs_staging(source: &mut Keyspace, command: &Command, (from, to): (&[u8], &
 }
 
 impl Renames {
-    /// Drops all stagings once writes are refused, because this node may become a replica with
-    /// another log.
+    /// Drops all partial copies of large values once writes are refused, because this node may become a replica with another log.
     pub(in crate::exec) fn cancel(&mut self) {
         let renames = self
             .waiting
@@ -152,7 +152,7 @@ impl Shard {
         found: Found,
         args: Args<'_>,
     ) -> bool {
-        // A request that has already waited for its staging must not wait again.
+        // A request that has already waited for its values to be logged must not wait again.
         let admitted = &mut self.exec.renames.admitted;
         if admitted.take_if(|id| *id == session.id).is_some() || !self.durability.has_log() {
             return false;
@@ -246,15 +246,15 @@ impl Shard {
         })
     }
 
-    /// Whether pieces may be logged now. Under a pause the streams to replicas must stand still.
+    /// Whether chunks of large values may be logged now. During a pause the replication streams must not advance.
     pub(in crate::exec) fn may_stage(&self) -> bool {
         self.refusal(Intent::Write).is_none()
             && !self.clients.has_pause()
             && !self.is_shutting_down()
     }
 
-    /// Copies the next piece of one session, or runs its request if its values are staged. Called
-    /// once per turn: writing a piece to the log takes longer than making it.
+    /// Logs the next chunk of one session's large value, or runs its request if all chunks are logged. Called only once
+    /// per event-loop iteration, since writing a chunk to the log takes longer than producing it.
     pub(crate) fn drive_renames(&mut self) {
         if self.exec.renames.waiting.is_empty() {
             return;
@@ -273,7 +273,7 @@ impl Shard {
         }
     }
 
-    /// When [`Shard::drive_renames`] is due. A log that settles wakes the shard.
+    /// When [`Shard::drive_renames`] is due. Sessions that wait for the log need no deadline, since its progress wakes the shard.
     pub(crate) fn renames_deadline(&self) -> Option<Instant> {
         let active = self.exec.renames.waiting.iter().take(STAGING_SESSIONS);
         active
@@ -291,7 +291,7 @@ impl Shard {
         })
     }
 
-    /// Lets a session rest while replicas or followers lack too many of its pieces.
+    /// Pauses a session's copying while replicas or followers lack too many of its chunks. Returns whether it is paused.
     fn waits_for_replicas(&self, waiter: &mut Waiter) -> bool {
         let watermark = self.stores.watermark();
         let is_applied = |piece: &Piece| {
@@ -310,7 +310,7 @@ impl Shard {
         waits
     }
 
-    /// Returns whether the session took a step.
+    /// Advances the large renames of the waiting session at index `at`. Returns whether it took a step.
     fn drive_waiter(&mut self, at: usize) -> bool {
         let Some(mut waiter) = self.exec.renames.waiting.remove(at) else {
             return false;
@@ -339,20 +339,20 @@ impl Shard {
         true
     }
 
-    /// Takes a step for each rename. Returns whether the request can run.
+    /// Logs the next chunk of each of the session's renames. Returns whether the request can run.
     fn stage_pieces(&mut self, waiter: &mut Waiter) -> bool {
         self.stores.suspend_huge_pages();
         let (map, mut is_ready, mut is_idle) = (self.env.map(), true, true);
         for rename in &mut waiter.renames {
             let (from, to) = rename.keys();
             let (source, destination) = (map.owner_of_key(from), map.owner_of_key(to));
-            // Latch both stores at once: a `RENAME` of another client must find in the log all that
-            // the staging has emitted.
+            // Latch both stores, so that a chunk is read and committed atomically. Another client's `RENAME` must find
+            // all emitted chunks in the log.
             if !self.latch_for_staging(source, destination) {
                 is_ready = false;
                 break;
             }
-            // Staging a piece writes to the key's scope. If the scope refuses that, it refuses the request too.
+            // Logging a chunk counts as a write to the key's scope. If that is refused, stop waiting: the request will be refused too.
             let admitted = self.admit_keys(rename.command, rename.request.args());
             if admitted.is_err() {
                 return true;
@@ -399,7 +399,7 @@ impl Shard {
         is_latched && !self.is_closed() && self.may_stage()
     }
 
-    /// Logs the next piece of a value. Returns whether the rename need not wait any longer.
+    /// Emits the next chunk of a large value into `effects`. Returns whether the rename can stop waiting.
     fn stage_piece(
         &mut self,
         rename: &mut Rename,
@@ -439,7 +439,7 @@ impl Shard {
         false
     }
 
-    /// Passes the collected effects to the staged renames of a latched store, whose values they may change.
+    /// Passes the collected effects to a latched store's large renames in progress, since they may change the values being copied.
     #[cold]
     pub(in crate::exec) fn note_for_stagings(&mut self, id: ShardId) {
         let forgets = self.env.is_mutant(Mutation::UnstagedChanges);

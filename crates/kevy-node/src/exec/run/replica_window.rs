@@ -1,17 +1,18 @@
-//! Backpressure from replicas and followers of scopes on a staged rename. A value is read faster than they apply it, and would overflow the backlog.
+//! Flow control for a large rename, whose value is logged in chunks (pieces). Chunks are produced faster than replicas
+//! and scope followers apply them, and would overflow the backlog.
 
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many recent pieces the replicas may lack. A replica applies in one turn all that it lacks when the rename arrives.
+/// How many recent chunks the replicas may lack. When the rename arrives, a replica applies all remaining chunks in one go.
 const RECENT_PIECES: usize = 8;
-/// For how long a piece is recent. So a distant or lagging replica slows a rename down to 40 pieces a second, and no further.
+/// How long a chunk counts as recent. So a distant or lagging replica slows a rename down to 40 chunks a second, and no further.
 const RECENT_TIME: Duration = Duration::from_millis(200);
-/// For how long an unacknowledged piece may stop a rename that has filled its part of the backlog.
+/// How long a rename waits for an acknowledgement once its chunks fill half of the backlog.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pieces of one session that some replica lacks.
+/// The chunks of one session's large values that some replica has not applied yet.
 #[derive(Debug)]
 pub(in crate::exec) struct ReplicaWindow<P> {
     /// The unacknowledged pieces, which add up to at most half of the backlog's size.
@@ -37,7 +38,7 @@ impl<P> ReplicaWindow<P> {
         }
     }
 
-    /// Notes a piece, and where it lies in the streams.
+    /// Records a logged chunk with its position in the replication streams.
     pub(in crate::exec) fn push(&mut self, position: P, bytes: usize, now: Instant) {
         if !self.is_given_up {
             self.bytes += bytes;

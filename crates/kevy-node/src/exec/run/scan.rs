@@ -1,5 +1,5 @@
-//! `SCAN` over several stores. A step that meets the last key of one store goes on with the next, until it has found as many
-//! keys as it is to look at. So one call covers a small keyspace, as in Redis.
+//! `SCAN` over several stores. A call that reaches the end of one store continues with the next, until it has found
+//! `COUNT` keys. So one call covers a small keyspace, as in Redis.
 
 use super::keys::Call;
 use crate::base::ConnectionKind;

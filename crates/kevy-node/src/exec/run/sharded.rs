@@ -104,7 +104,7 @@ impl Shards for Latched<'_> {
         let keyspace = &mut shard.stores.get(host).keyspace;
         let (mode, by_name) = (keyspace.expiry_mode(), keyspace.rename_by_name());
         if refuses_writes {
-            // The owner of a borrowed entry may be unable to log its expiry.
+            // Keep expired keys: the store that lent a key to this command may be unable to log its removal.
             keyspace.set_expiry_mode(ExpiryMode::Hide);
         }
         if !has_log {

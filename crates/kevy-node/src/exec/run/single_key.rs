@@ -1,8 +1,8 @@
 //! The fast path for a request that runs directly: one key, from a session in no special state.
 //!
-//! What [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) ask about each request is asked once for a unit. Requests that
-//! follow each other to one store run as one unit, unless something has to happen between them. Whatever is unusual is left to the
-//! general path, before it has any effect.
+//! The checks that [`prepare`](crate::exec::admit::prepare) and [`request`](crate::exec::request) make for each request
+//! are made once for a unit. Consecutive requests for one store run as one unit, under one latch, unless other work
+//! must happen between them. An unusual request falls back to the general path before it has any effect.
 
 use super::keys::Call;
 use crate::base::{ConnectionKind, Mutation};
@@ -71,7 +71,8 @@ impl Shard {
             && !(self.may_delay_pins(request.found.index) && self.is_large(id, key))
     }
 
-    /// Whether nothing queues, forwards, holds back or watches the session's commands. No command with one key changes that.
+    /// Whether the session may use the fast path: its commands are not queued, forwarded, paused or monitored. No
+    /// single-key command changes that.
     #[inline]
     fn is_usual(&self, session: &Session) -> bool {
         let is_plain_session = session.queue.is_none()
@@ -83,7 +84,7 @@ impl Shard {
             && !(self.exec.is_serving_while_busy || self.env.config().process.scripts.is_busy())
     }
 
-    /// Latches a store and begins a unit, if that takes no waiting and no eviction.
+    /// Latches a store for the fast path. Returns `None` if that would need waiting, eviction or a redirection.
     #[inline]
     fn begin_usual_unit(&mut self, session: &Session, id: ShardId) -> Option<Allowed> {
         if matches!(session.peer.door, ConnectionKind::Shard(door) if door != id)
@@ -104,7 +105,8 @@ impl Shard {
         Some(self.allowed())
     }
 
-    /// Runs the next requests that go to the latched store, at least one, and ends the unit. Returns where the last one ends.
+    /// Runs one or more consecutive requests on the latched store, then commits and releases it. Returns the input
+    /// offset after the last one.
     #[inline]
     fn run_usual_unit(
         &mut self,
@@ -116,7 +118,7 @@ impl Shard {
         self.exec.reply_limit.bytes = self.longest_reply(session);
         let (store, effects) = self.stores.with_effects(id);
         let is_observed = store.is_observed() && !self.env.is_mutant(Mutation::UnobservedWrite);
-        // Blocked clients are served, and keys evicted, between units.
+        // Stop after each write if it may unblock clients or call for eviction. Both are handled outside of this loop.
         let ends_at_write = is_observed || self.env.settings().server.maxmemory > 0;
         effects.want(is_observed || self.durability.has_log());
         if self.durability.has_log() {

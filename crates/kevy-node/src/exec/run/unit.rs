@@ -1,4 +1,4 @@
-//! The state of the running unit, and its end, which commits the effects and releases the latches.
+//! The state of the running unit (a command, transaction or script). Ending a unit commits its effects and releases its latches.
 
 use crate::clients::Selection;
 use crate::shard::Shard;
@@ -13,11 +13,11 @@ const UNREPLICATED: ErrorReply = ErrorReply::text(
     "NOREPLICAS The last write to these keys has not reached a majority; try again later.",
 );
 
-/// The state of the running unit.
+/// The state of the running command, transaction or script.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(in crate::exec) struct Unit {
-    /// The stores that it is known to need, in any order and perhaps repeated.
+    /// The stores that the request is known to need, in any order and perhaps repeated.
     pub(in crate::exec) wanted: Vec<ShardId>,
     /// The writes that the unit's replies have to wait for.
     pub(in crate::exec) dependencies: Dependencies,
@@ -31,17 +31,17 @@ pub(in crate::exec) struct Unit {
     pub(in crate::exec) no_touch: bool,
     /// The one store that `SCAN`, `KEYS` and `DBSIZE` cover, under `[cluster] local_scan`.
     pub(in crate::exec) scanned_store: Option<ShardId>,
-    /// The unit has come over a port that acts as a node of its own.
+    /// Whether the request came through a port that acts as a separate cluster node (`[cluster] node_local`).
     pub(in crate::exec) is_node_local: bool,
     /// The time that `TIME` returns in this unit. As in Redis, time stands still within a unit.
     pub(in crate::exec) unix_micros: Option<i64>,
-    /// The unit is a part of a batch, which its sender has admitted under this view of scopes.
+    /// Whether this is batch work that the sending shard has already admitted, under the scope assignment `admitted_view`.
     pub(in crate::exec) is_admitted: bool,
     pub(in crate::exec) admitted_view: Option<u64>,
 }
 
 impl Unit {
-    /// Forgets the client of the last unit, for a unit that no session of this shard has asked for.
+    /// Resets the per-client state, before work that no session of this shard has requested.
     pub(in crate::exec) fn forget_client(&mut self) {
         (self.selection, self.no_touch) = (Selection::default(), false);
         (self.scanned_store, self.is_node_local) = (None, false);
@@ -50,7 +50,7 @@ impl Unit {
 }
 
 impl Shard {
-    /// Begins a turn at `now`.
+    /// Sets the shard's current time, such as at the start of an event-loop iteration.
     pub(crate) fn set_time(&mut self, now: Now) {
         let before = self.env.set_now(now);
         self.stores.note_time(before, now.unix);
@@ -59,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Extends expired leases by what keep-alives have renewed in the meantime.
+    /// Extends expired leases that keep-alives have renewed in the meantime.
     fn extend_leases(&mut self) {
         let mut is_extended = false;
         let extend = |end| {
@@ -77,14 +77,14 @@ impl Shard {
         }
     }
 
-    /// Between units: reads the clocks again, after a wait that may have been long.
+    /// Rereads the clocks after a wait that may have been long. Called between commands.
     pub(super) fn refresh_time(&mut self) {
         self.read_time();
         self.env.end_waiting();
     }
 
-    /// Between units: a request has arrived by `at`. The turn may have begun long before, and no request may run at a time
-    /// before it was sent, or its deadlines would end early.
+    /// Rereads the clocks if the cached time is older than `at`, by which a request has arrived. A request must not run
+    /// at a time before it was sent, or its TTLs and timeouts would end early. Called between commands.
     #[inline]
     pub(crate) fn advance_time_to(&mut self, at: Instant) {
         if self.env.is_outdated_at(at) {
@@ -107,7 +107,7 @@ impl Shard {
         }
     }
 
-    /// Posts what was mailed outside of units.
+    /// Posts the messages and invalidations that were produced outside of commands.
     #[inline]
     pub(crate) fn flush_mail(&mut self) {
         if self.exec.unit.dependencies.is_empty() && !self.clients.has_unposted_mail() {
@@ -118,7 +118,7 @@ impl Shard {
         self.post_mail(&dependencies);
     }
 
-    /// Posts the mail of the running unit, ahead of that of the batches which are queued behind it.
+    /// Posts the running command's messages and invalidations, ahead of those of the batches still queued at its stores.
     #[inline]
     pub(in crate::exec) fn post_mail(&mut self, dependencies: &Dependencies) {
         if self.clients.has_outgoing_mail() {
@@ -135,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Stages and announces the effects collected, which concern the store `id`.
+    /// Stages the collected effects of store `id` for the log, and notifies the affected clients.
     #[inline]
     pub(in crate::exec) fn record_effects(&mut self, id: ShardId) {
         if !self.stores.effects().is_empty() && self.durability.has_log() {
@@ -148,7 +148,7 @@ impl Shard {
             .announce_effects(&self.env, &mut self.stores, id, self.exec.asker.connection);
     }
 
-    /// As [`Shard::record_effects`], after a command for which `host` borrowed entries.
+    /// Like [`Shard::record_effects`], for a multi-store command that ran on store `host`. Each effect goes to its key's store.
     pub(in crate::exec) fn record_effects_by_key(&mut self, host: ShardId) {
         if self.durability.has_log() {
             let effects = std::mem::take(self.stores.effects());
@@ -169,7 +169,7 @@ impl Shard {
         );
     }
 
-    /// If replies wait for replicas or a lease: the number of the present view of scopes.
+    /// The version of the current scope assignment, if replies wait for replicas or a lease.
     pub(in crate::exec) fn leased_view(&self) -> Option<u64> {
         if self.exec.unit.is_admitted {
             return self.exec.unit.admitted_view;
@@ -181,7 +181,7 @@ impl Shard {
         })
     }
 
-    /// Outside of units: latches this shard's store until the handler ends.
+    /// Latches this shard's store until the current event handler ends. Must not be called during a command.
     pub(crate) fn own_store(&mut self) -> &mut Store {
         if !self.stores.holds(self.env.id()) {
             self.latch_alone(self.env.id());
@@ -191,14 +191,15 @@ impl Shard {
         store
     }
 
-    /// Commits and announces what the owner itself has done to its store.
+    /// Commits and announces this shard's background changes to its own store, such as expiry.
     pub(crate) fn commit_own_effects(&mut self) {
         self.record_effects(self.env.id());
         self.commit_staged();
         self.flush_mail();
     }
 
-    /// Serves the clients that the unit has unblocked, commits, and releases. `output` gets what replies have to wait for.
+    /// Ends a command, transaction or script: serves the clients that it has unblocked, commits, and releases the
+    /// stores. Adds the commits that its replies must wait for to `output`.
     #[inline]
     pub(in crate::exec) fn end_unit(&mut self, output: &mut Dependencies) {
         self.serve_waiters();
@@ -215,7 +216,7 @@ impl Shard {
         self.stores.release_stores();
     }
 
-    /// As [`Shard::end_unit`] for a part of a batch, which keeps its latch and its mail. Its batch may have `pinned` an epoch for it.
+    /// Like [`Shard::end_unit`] for a batch part, but keeps the latch and does not post messages. Commits in the `pinned` epoch, if any.
     pub(in crate::exec) fn end_part(&mut self, id: ShardId, pinned: Option<u64>) -> Dependencies {
         self.serve_waiters();
         match pinned {
@@ -242,8 +243,8 @@ impl Shard {
 
     /// Commits the staged effects of all stores in one epoch.
     ///
-    /// That is the open epoch, so a slow unit holds up no frame. But a batch that is queued behind the unit follows it in the order,
-    /// and may have pinned the epoch before. The unit then takes that one.
+    /// That is normally the epoch open at commit time, so a slow command does not delay log writes. But a batch queued at these stores
+    /// runs later, and may have pinned an earlier epoch. That epoch is then used, to keep the log in execution order.
     #[inline]
     pub(in crate::exec) fn commit_staged(&mut self) {
         let count = self.stores.held().len();
@@ -278,7 +279,7 @@ impl Shard {
         self.stores.unpin(open);
     }
 
-    /// Commits what is staged in the latched stores, in an epoch that is pinned.
+    /// Commits the staged effects of the latched stores in `epoch`, which must be pinned.
     pub(super) fn commit_held(&mut self, epoch: u64) {
         self.stores.number_barriers();
         for at in 0..self.stores.held().len() {
@@ -296,7 +297,7 @@ impl Shard {
         self.stores.get(id)
     }
 
-    /// The process is stopping in the middle of a script: what it wrote is not logged, and nobody may see it.
+    /// Abandons a script that a shutdown has interrupted. Its writes are not logged, and no client may see them.
     pub(in crate::exec) fn abandon_unit(&mut self) {
         for at in 0..self.stores.held().len() {
             self.held_store(at).log.staged.clear();
@@ -307,7 +308,7 @@ impl Shard {
         self.stop_admitting_within_unit();
     }
 
-    /// `command` has looked at a store: its reply waits until what it may have seen is in the log.
+    /// Makes the reply of `command` wait until the writes that it may have read from store `id` are safely logged.
     #[inline]
     pub(in crate::exec) fn depend_on_read(
         &mut self,
@@ -376,7 +377,7 @@ impl Shard {
         }
     }
 
-    /// Whether `maxmemory` was exceeded when the unit began, with nothing to evict.
+    /// Whether `maxmemory` was exceeded when the request began, with nothing to evict.
     pub(in crate::exec) fn is_out_of_memory(&self) -> bool {
         self.exec.unit.is_out_of_memory
     }

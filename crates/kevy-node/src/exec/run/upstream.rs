@@ -1,5 +1,5 @@
-//! Applies what a Redis or a Valkey that this node follows has sent. Shard 0 does it, in units over all stores, so that readers
-//! and a restart find a state that the primary had.
+//! Applies the replication stream of a Redis or Valkey primary. Shard 0 does it with all stores latched, so that
+//! readers and a restart see only states that the primary had.
 
 mod expired_hashes;
 mod late_fields;
@@ -24,17 +24,17 @@ use kevy_proto::time::Now;
 use kevy_replicate::psync::Work;
 use late_fields::Lookups;
 
-/// After how many bytes a turn applies no more, so that clients are served in between.
+/// The most bytes applied in one event-loop iteration, so that clients are served in between.
 const BYTES_PER_TURN: usize = 128 * 1024;
-/// Commands that change nothing that kevy has.
+/// Replicated commands that are skipped, because they change no state that kevy keeps.
 const IGNORED: [&str; 3] = ["SCRIPT", "XCFGSET", "XIDMPRECORD"];
 
 /// The state for applying the stream of a Redis primary.
 #[derive(Debug, Default)]
 pub(in crate::exec) struct Applier {
-    /// The running unit applies commands from the primary.
+    /// Whether commands from the primary are being applied right now.
     pub(in crate::exec) is_at_work: bool,
-    /// The stream's `SELECT`. It outlasts a partial resync.
+    /// The database that the stream has selected. It is kept across a partial resync.
     database: u32,
     snapshot: Option<Box<Snapshot>>,
     /// See [`newer::limits_entries_read`].
@@ -50,7 +50,7 @@ struct Snapshot {
     keys: u64,
 }
 
-/// What a request of the stream stands for.
+/// How to apply a request of the replication stream.
 enum Action {
     Select(u32),
     Publish { sharded: bool },
@@ -60,7 +60,8 @@ enum Action {
 }
 
 impl Shard {
-    /// Whether there is something to apply, and the log takes it. Otherwise the link is not read, and the primary holds it.
+    /// Whether there is data to apply and the log can accept it. While the log cannot, the link is not read, and the
+    /// primary buffers the stream.
     pub(crate) fn has_work_from_redis(&self) -> bool {
         let has_due_fields = self.has_due_late_fields();
         let has_work = |replication: &Replication| replication.has_redis_work(has_due_fields);
@@ -73,7 +74,7 @@ impl Shard {
             && !self.exec.is_stopped
     }
 
-    /// Applies one turn's share. Behind a slow script it applies nothing.
+    /// Applies a bounded amount of the primary's stream. During a slow script it applies nothing.
     pub(crate) fn apply_from_redis(&mut self) {
         if self.try_latch_all() && self.begin_unit() && self.has_work_from_redis() {
             self.exec.asker = Asker::default();
@@ -143,7 +144,7 @@ impl Shard {
         self.apply_requests(&flushes.map(RequestBuffer::from_slices))
     }
 
-    /// Takes the next bytes of the snapshot, or its end.
+    /// Loads the next chunk of the primary's RDB snapshot. `None` marks its end.
     fn load_snapshot(&mut self, chunk: Option<&[u8]>) -> Result<(), String> {
         let snapshot = self.exec.upstream.snapshot.take();
         let mut snapshot = snapshot.ok_or("its snapshot has no beginning")?;
@@ -236,7 +237,7 @@ impl Shard {
         if let Some(entry) = keyspace.held(&item.key) {
             entry.emit_effects(effects);
         }
-        // As in Redis, loading notifies nobody.
+        // As in Redis, loading sends no keyspace notifications.
         keyspace.take_events();
         self.record_effects(id);
     }
@@ -281,7 +282,8 @@ impl Shard {
                 Err("scripts must be replicated by their effects (lua-replicate-commands)".into())
             }
             (Handler::Engine(_), kind) => {
-                // The engine takes any database from a primary, although no client could select it.
+                // Check the database numbers here. The engine would accept any number from a primary, even one that no
+                // client could select.
                 if kind == Kind::SwapDatabases {
                     self.database_in(args.at(1))?;
                 }
@@ -330,7 +332,7 @@ impl Shard {
         newer::with_entries_read_limited(self.keyspace_of(key), args)
     }
 
-    /// Changes the key at argument 1 without a command.
+    /// Calls `edit` on the keyspace of the key at argument 1, bypassing the command table, and records the effects.
     fn edit_key<R>(
         &mut self,
         args: Args<'_>,
@@ -374,7 +376,8 @@ impl Shard {
         }
     }
 
-    /// Counts a command whose result the stream does not determine, and logs it now and then.
+    /// Counts a replicated command whose result here may differ from the primary's. Logs a warning whenever the count
+    /// reaches a power of two.
     fn report_ambiguity(&mut self, name: &str, key: &[u8]) {
         if let Some(replication) = &mut self.replication
             && let count = replication.count_ambiguous_command()

@@ -1,7 +1,7 @@
-//! While a script is slow: other clients are answered all the same, most of them with `-BUSY`, and some of them may end it.
+//! Answers other clients while a slow script runs. Most commands get `-BUSY`, and a few can kill the script.
 //!
-//! The shard is in the middle of the script. So nothing is done but to read what clients sent, to refuse it or to carry out
-//! the few commands that may run beside a script, and to send the replies; messages of other shards wait, but for replies.
+//! The shard is in the middle of the script. So it only reads requests, runs the few commands allowed then, refuses the
+//! rest, and sends the replies. Messages from other shards wait, except for replies.
 
 use super::call::Active;
 use super::subcommands::busy_error;
@@ -70,19 +70,19 @@ impl Shard {
         self.exec.busy_handler = BusyHandler(Some(serve_while_busy));
     }
 
-    /// Ends the scripts that are slow, on all shards: the process is to stop.
+    /// Kills the slow scripts of all shards, for a shutdown.
     pub(crate) fn end_slow_scripts(&self) {
         self.env.config().process.scripts.kill_all();
     }
 
-    /// The script that was slow is over.
+    /// Clears the busy state after a slow script has ended.
     pub(super) fn end_being_busy(&mut self) {
         if std::mem::take(&mut self.exec.is_busy) {
             self.env.config().process.scripts.forget(self.env.id());
         }
     }
 
-    /// Bytes came from a client in the middle of a script.
+    /// Handles input that arrives from a client during a slow script.
     pub(crate) fn handle_bytes_while_busy(&mut self, slot: Slot, bytes: &[u8]) {
         let Some(mut session) = self.clients.take_session(slot) else {
             return;

@@ -37,7 +37,7 @@ impl kevy_lua::Host for Active<'_, '_> {
 }
 
 impl Shard {
-    /// Whether `args` name a command, whatever their number.
+    /// Whether `args` name a known command, regardless of its arity.
     pub(super) fn knows_command(&mut self, args: Args<'_>) -> bool {
         let found = self.commands.find(args);
         matches!(found, Ok(_) | Err(ErrorReply::WrongArity(_)))
@@ -134,7 +134,7 @@ impl Shard {
         Ok(found)
     }
 
-    /// Refuses what needs memory when there is none; a script that has written goes on.
+    /// Refuses a `denyoom` command at `maxmemory`, unless the script has `allow-oom` or has already written.
     fn has_room(run: &Run<'_>, found: Found) -> Result<Found, ErrorReply> {
         let may_grow = run.allows_oom || run.has_written || !run.is_out_of_memory;
         if found.handler.flags().contains(Flags::DENYOOM) && !may_grow {
@@ -171,8 +171,8 @@ impl Shard {
     }
 }
 
-/// The error for a script's command that its scope refuses. If it has written before, the client
-/// must not take it for a command that did nothing and can be sent again.
+/// Turns a scope's retryable refusal into a plain `ERR` if the script has already written. Otherwise the client would
+/// assume that nothing happened, and send the script again.
 pub(super) fn after_writes(has_written: bool, error: ErrorReply) -> ErrorReply {
     if !has_written || !matches!(error.code(), "MISDIRECTED" | "QUIESCED") {
         return error;

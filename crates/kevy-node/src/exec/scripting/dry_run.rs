@@ -1,4 +1,4 @@
-//! Finds the renames that a script is going to make, so that their values can be staged before it runs (decision 0018).
+//! Predicts a script's renames, so that large values can be copied to the log in chunks before it runs (decision 0018).
 //!
 //! A dry run reads the keys as they are and skips every write. It changes nothing, so a wrong guess only costs time.
 
@@ -16,10 +16,10 @@ use kevy_proto::command::{Flags, Kind};
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RequestBuffer, RespVersion};
 use std::time::Duration;
 
-/// For how long a dry run goes on, and for how many commands.
+/// The limits on a dry run's duration and number of commands.
 const DRY_RUN_TIME: Duration = Duration::from_millis(1);
 const DRY_RUN_CALLS: usize = 256;
-/// The longest reply that it reads.
+/// The longest reply that a dry run accepts.
 const DRY_RUN_REPLY_BYTES: usize = 64 * 1024;
 
 const ENDED: ErrorReply = ErrorReply::text("ERR the dry run has ended");
@@ -42,7 +42,8 @@ struct DryRun<'a> {
 }
 
 impl Shard {
-    /// The renames of a request that runs a script, if it declares a large key. A confined script makes none.
+    /// Predicts the renames of a script that declares a large key. A script that may rename always holds all stores, so
+    /// others are skipped.
     pub(in crate::exec) fn foresee_renames(
         &mut self,
         database: u32,
@@ -62,8 +63,8 @@ impl Shard {
         if let Some((vm, code)) = dry_runs.find(&mut self.scripts, command.kind(), args) {
             renames = self.dry_run((vm, &code), database, args, 1);
             if !renames.is_empty() {
-                // Run again with another assumed reply, and keep only the renames that both runs make. Needless staging
-                // would delay every call of the script.
+                // Run again with another assumed reply, and keep only the renames that both runs make. Copying a value
+                // needlessly would delay every call of the script.
                 let others = self.dry_run((vm, &code), database, args, 0);
                 renames.retain(|call| others.iter().any(|other| call.is(other)));
             }

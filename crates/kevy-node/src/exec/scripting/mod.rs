@@ -1,8 +1,9 @@
 //! Runs scripts and functions.
 //!
-//! A script runs in one go on the stores of its keys if it is confined to them, and otherwise on all stores (decision record 0012).
+//! A script runs atomically. It latches only the stores of its declared keys if it provably uses no others, and
+//! otherwise all stores (decision record 0012).
 //!
-//! * `rows` are the commands, `run` runs what they name, `call` is what a script asks of its shard;
+//! * `rows` declares the commands, `run` executes scripts, and `call` implements `redis.call`;
 //! * `busy` answers other clients while a script is slow.
 
 #![allow(

@@ -1,7 +1,7 @@
 //! The commands that run scripts, and those that change the libraries of all shards.
 //!
-//! Their rows are those of commands on keys, so that they are routed and locked as such; but it is the shard that carries
-//! them out ([`Shard::run_script_command`](crate::shard::Shard)).
+//! They are declared as engine commands so that they are routed and locked by their keys, but the shard executes them
+//! ([`Shard::run_script_command`](crate::shard::Shard)).
 
 use crate::exec::ControlMessage;
 use crate::exec::Intent;
@@ -42,7 +42,7 @@ const SCRIPT: CommandSpec = Spec {
     subcommands: &[],
 };
 
-/// Changes the libraries of every shard.
+/// The metadata common to the `FUNCTION` subcommands that change libraries.
 const CHANGE: CommandSpec = Spec {
     flags: Flags::WRITE
         .with(Flags::DENYOOM)
@@ -53,7 +53,7 @@ const CHANGE: CommandSpec = Spec {
     ..SCRIPT
 };
 
-/// The commands.
+/// The command table entries for `EVAL`, `FCALL`, their variants, and the writing subcommands of `FUNCTION`.
 pub(crate) const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "eval",
@@ -223,7 +223,7 @@ impl Shard {
         }
     }
 
-    /// Takes another member's change of a library. All stores are latched.
+    /// Applies another member's change of a function library. All stores must be latched.
     pub(in crate::exec) fn adopt_library(
         &mut self,
         change: &LibraryChange,

@@ -1,6 +1,6 @@
-//! Runs a script or a function in one go: the shard does nothing else meanwhile, and what it calls is carried out at once.
+//! Runs a script or a function atomically: the shard does nothing else meanwhile, and executes its calls synchronously.
 //!
-//! What it changes is committed with its unit.
+//! The script's writes are committed when it ends, or when the enclosing transaction does.
 
 use super::call::Active;
 use crate::exec::Intent;
@@ -21,7 +21,7 @@ pub(super) struct Run<'a> {
     pub(super) code: &'a Code,
     /// The script may change nothing.
     pub(super) is_read_only: bool,
-    /// The script may grow although `maxmemory` is reached.
+    /// Whether the script may allocate although `maxmemory` is reached (`allow-oom`).
     pub(super) allows_oom: bool,
     /// `maxmemory` was reached when it began.
     pub(super) is_out_of_memory: bool,
@@ -41,7 +41,7 @@ impl Shard {
         out: &mut BytesMut,
     ) {
         let (index, mark) = (self.metrics.current_command(), out.len());
-        // A script's `SELECT` ends with it.
+        // A `SELECT` inside a script must not outlast the script.
         let selection = self.exec.unit.selection;
         let ran = self.run_script_command(command, args, version, out);
         self.exec.unit.selection = selection;
@@ -55,7 +55,7 @@ impl Shard {
         }
     }
 
-    /// Runs `code` with the keys and arguments of `args` behind the number of keys, and replies.
+    /// Runs `code` with the keys and arguments that follow `numkeys` in `args`, and appends its reply.
     pub(super) fn run_code(
         &mut self,
         vm: &mut Vm,

@@ -1,4 +1,4 @@
-//! What is asked about scripts and functions: `SCRIPT`, and the part of `FUNCTION` that changes nothing.
+//! `SCRIPT`, and the subcommands of `FUNCTION` that do not change libraries.
 
 use crate::base::{Kill, SlowScript};
 use crate::clients::Session;
@@ -22,7 +22,7 @@ const SCRIPTING: NodeSpec = NodeSpec {
     ..ROW
 };
 
-/// The commands.
+/// The command table entries for `SCRIPT` and the non-writing subcommands of `FUNCTION`.
 pub(crate) const COMMANDS: &[NodeSpec] = &[
     NodeSpec {
         name: "script",
@@ -233,7 +233,7 @@ impl Shard {
     }
 }
 
-/// What clients are told while a script is slow.
+/// The `BUSY` error that clients get during a slow script or function.
 pub(crate) fn busy_error(is_function: bool) -> ErrorReply {
     ErrorReply::text(if is_function {
         "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."

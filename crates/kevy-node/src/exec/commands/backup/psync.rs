@@ -1,4 +1,4 @@
-//! `PSYNC id offset`: a Redis or a Valkey begins to follow this server, or goes on.
+//! `PSYNC id offset`: a Redis or Valkey replica starts or resumes replicating from this server.
 
 use super::refusal_of_listener;
 use crate::clients::{RedisVersion, Session};
@@ -21,7 +21,7 @@ const PAUSING: ErrorReply = ErrorReply::text(
 /// After this many failed full syncs, the Redis 7.4 that was probed at a replica's address is assumed to be a different server.
 const FAILURES_TO_DOUBT: u32 = 2;
 
-/// Runs as a unit with the permit and every store, so the dump and the stream meet at one place in the order.
+/// `PSYNC`. It runs with all stores locked, so the stream starts exactly at the state of the dump.
 pub(super) fn psync(
     shard: &mut Shard,
     session: &mut Session,
@@ -44,8 +44,8 @@ pub(super) fn psync(
 }
 
 impl Shard {
-    /// Words a refusal for a Redis replica. Redis waits for a second after `NOMASTERLINK`. After
-    /// other errors it tries `SYNC`, and connects again at once.
+    /// Logs a refusal of a Redis replica and turns it into `NOMASTERLINK`, after which Redis waits for a second. After
+    /// other errors it would try `SYNC` and reconnect at once.
     fn refuse_replica(&self, session: &Session, error: &ErrorReply) -> ErrorReply {
         let mut text = BytesMut::new();
         error.render(&mut text);
@@ -109,8 +109,8 @@ impl Shard {
         reply.is_some()
     }
 
-    /// Refuses a replica that would discard its keys for a file that it cannot load. Otherwise returns whether the file is to have the
-    /// version for deadlines of fields. Loading such a file proves that the replica knows them, which its supposed version does not.
+    /// Refuses a replica that would discard its keys for an RDB file that it cannot load. Otherwise returns whether to use the RDB version
+    /// with hash field expiry. Loading such a file proves that the replica supports that; its probed version does not.
     fn admit_to_full_sync(
         &self,
         session: &Session,
@@ -155,7 +155,8 @@ impl Shard {
             open.add_reader(id);
             reply = open.feed.begin_dump(replica_hello, has_deadlines, now);
         });
-        // A dump lacks the pieces that large renames have staged so far, so those stagings cannot continue.
+        // Cancel large renames in progress: the dump lacks the chunks that they have copied so far, so the replica
+        // could not complete them.
         for id in self.env.all_shards() {
             let (store, effects) = self.stores.with_effects(id);
             effects.want(true);

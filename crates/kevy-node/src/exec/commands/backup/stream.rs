@@ -1,4 +1,4 @@
-//! `REPLCONF STREAM shard`: a replica of kevy asks for the stream over the port of the clients.
+//! `REPLCONF STREAM shard`: a kevy replica requests the replication stream on the client port.
 
 use super::refusal_of_listener;
 use crate::base::ConnectionKind;

@@ -28,19 +28,19 @@ struct Range {
     /// Grows with each election, so that the newer of two claims to the slots wins.
     config_epoch: u64,
     master: Node,
-    /// All shards of followers that own some of the slots. Clients expect a failover to lead to one of these.
+    /// All shards of followers that own some of the slots. Clients expect a failover to promote one of these.
     replicas: Vec<Node>,
 }
 
 struct Topology {
     /// The slot ranges, indexed by the master's shard.
     ranges: Vec<Range>,
-    /// The range of the node that the client talks to: that of the port, or of the shard that accepted it.
+    /// The slot range of the node that the client talks to: the shard of its per-shard port, or else the shard that serves it.
     own_range: ShardId,
     own_id: String,
 }
 
-/// 40 hex digits that a restart does not change.
+/// Returns a cluster node id of 40 hex digits that is stable across restarts.
 fn node_id(member: Option<&str>, shard: ShardId) -> String {
     let Some(member) = member else {
         return numbered_id(0x6b65_7679_0000_0000_0000_0000, shard);
@@ -61,7 +61,7 @@ impl Topology {
             shard.env.settings().cluster.node_id.as_deref(),
         );
         let first_epoch = view.as_ref().map_or(0, |view| view.epoch());
-        // The factor is fixed, so that a new primary with fewer shards has higher numbers too.
+        // Multiply by `MAX_SHARDS`, not the shard count, so that a new primary gets higher config epochs even with fewer shards.
         let first_epoch = first_epoch.saturating_mul(MAX_SHARDS.into());
         let map = view
             .as_ref()

@@ -5,7 +5,7 @@ use crate::durability::{SaveKind, SaveReport};
 use crate::shard::Shard;
 use std::time::Duration;
 
-/// Redis's figures of child processes, which kevy does not have.
+/// Redis's fields about forked children. kevy never forks, and reports them as 0.
 const FORK_FIELDS: &str = "current_cow_size_age current_fork_perc current_save_keys_processed current_save_keys_total \
     rdb_last_cow_size aof_last_cow_size module_fork_in_progress module_fork_last_cow_size";
 
@@ -112,7 +112,7 @@ fn log_fields(total: &Total, reports: &[SaveReport]) -> Fields {
                 "aof_pending_bio_fsync",
                 sum(reports, |r| u64::from(r.held_bytes > 0)),
             ),
-            // Redis counts the writes that it has put off for a running sync. kevy puts off none.
+            // Redis counts the writes that it delays for a running fsync. kevy delays none.
             ("aof_delayed_fsync", "0".to_owned()),
         ]);
     }

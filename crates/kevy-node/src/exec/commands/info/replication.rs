@@ -66,7 +66,7 @@ fn replicas(shard: &Shard, report: &ReplicationReport) -> String {
     text
 }
 
-/// The value of a field on a server whose only stream is that for replicas of Redis.
+/// Takes a field's value from the stream for Redis replicas, if that is this server's only replication stream.
 fn of_feed(shard: &Shard, name: &str) -> Option<String> {
     let open = shard
         .stores

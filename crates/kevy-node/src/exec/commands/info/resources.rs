@@ -4,12 +4,11 @@ use super::{Total, lines, section, zeros};
 use crate::exec::commands::memory::{Counted, index_bytes};
 use crate::shard::Shard;
 
-/// Redis's figures of memory that kevy does not have. Its tables grow without a second copy.
+/// Redis's memory fields that are always 0 in kevy. The rehashing overhead is among them, as kevy's tables grow without a second copy.
 const UNUSED_MEMORY: &str = "allocator_muzzy allocator_rss_bytes rss_overhead_bytes \
     mem_cluster_links mem_overhead_db_hashtable_rehashing";
 
-/// Keys and values by estimate, what clients left in buffers, what the process began with, and what the operating system
-/// counts.
+/// `INFO memory`: the estimated size of the data, client buffers, startup memory, and the resident size from the operating system.
 pub(super) fn memory(shard: &Shard, total: &Total) -> String {
     let counted = Counted::of(shard, total);
     let Counted {
@@ -73,7 +72,7 @@ fn memory_details(shard: &Shard, total: &Total, counted: &Counted, resident: u64
     let lazy_free = shard.stores.lazy_free();
     let other_fields = [
         ("maxmemory_policy", policy.name().to_owned()),
-        // The allocator's pages are not told apart from the rest, so all that is resident and unused counts as its fragmentation.
+        // The allocator's pages are not measured separately, so all resident but unused memory counts as its fragmentation.
         ("allocator_frag_ratio", ratio(resident, used)),
         ("allocator_frag_bytes", plain(resident.saturating_sub(used))),
         ("allocator_rss_ratio", ratio(1, 1)),

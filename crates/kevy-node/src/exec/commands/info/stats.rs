@@ -128,7 +128,7 @@ fn further_stats(shard: &Shard, total: &Total) -> String {
         + &zeros(UNUSED_STATS)
 }
 
-/// What expiry, eviction, the sockets and the event loops cost.
+/// The counters and timings of expiry, eviction, socket I/O and the event loops.
 fn stats_of_load(total: &Total) -> String {
     let sum = |number: fn(&Summary) -> u64| total.sum(number).to_string();
     // All shards observe the same periods above `maxmemory`, so their times are not summed.

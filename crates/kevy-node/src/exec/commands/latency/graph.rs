@@ -5,10 +5,10 @@ use std::cmp::Ordering;
 
 const WIDTH: usize = 80;
 const ROWS: u64 = 4;
-/// What the topmost cell of a column looks like that is filled by one, two or three thirds.
+/// The characters for a column's top cell when it is one, two or three thirds full.
 const LEVELS: [char; 3] = ['_', 'o', '#'];
 
-/// The drawing, `now` in Unix seconds.
+/// Renders the graph. `now` is in Unix seconds.
 pub(super) fn draw(event: Event, series: &Series, now: i64) -> String {
     let millis = || series.samples.iter().map(|sample| sample.millis);
     let (low, high) = (millis().min().unwrap_or(0), millis().max().unwrap_or(0));

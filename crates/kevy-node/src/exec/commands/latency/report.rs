@@ -1,4 +1,4 @@
-//! `LATENCY DOCTOR`: what the events say, in words.
+//! `LATENCY DOCTOR`: a human-readable summary of the latency events.
 
 use crate::metrics::{Latencies, Sample, Series};
 use kevy_config::internal::Monitoring;

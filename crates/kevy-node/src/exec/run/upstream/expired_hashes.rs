@@ -1,4 +1,4 @@
-//! Valkey keeps a hash whose fields have all expired until it has removed them, and lets `RENAME` and `COPY` take it.
+//! Valkey keeps a hash whose fields have all expired until it has removed them, and accepts it as the source of `RENAME` and `COPY`.
 
 use crate::shard::Shard;
 use kevy_engine::commands::copy_database;
@@ -7,10 +7,10 @@ use kevy_engine::value::{Collection, Hash};
 use kevy_proto::resp::{Args, RequestBuffer};
 
 impl Shard {
-    /// Applies a request that takes such a hash, if the hash is gone here. Returns whether it did.
+    /// Applies a Valkey `RENAME`, `RENAMENX` or `COPY` whose source is missing here. Returns whether it did.
     ///
-    /// An `HDEL` skips the expired fields at the primary, but is propagated whole and removes them here. A hash that is missing
-    /// here therefore had nothing left to show, and all that remains of the request is that its destination is overwritten.
+    /// An `HDEL` skips expired fields on the primary, but is propagated unchanged and removes them here. So a source that is missing here
+    /// is a hash with no live fields, and the request's only visible result is that its destination is deleted.
     pub(super) fn apply_to_expired_hash(
         &mut self,
         name: &str,

@@ -1,4 +1,5 @@
-//! Asks the primary for the fields whose new deadlines wait in [`LateFields`], and applies its answers.
+//! A replicated TTL change for a hash field that may have expired is deferred in [`LateFields`]. This module asks the
+//! primary whether those fields still exist, and applies its answers.
 
 use crate::replication::Replication;
 use crate::shard::Shard;
@@ -8,14 +9,14 @@ use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::{Instant, UnixMillis};
 use std::time::Duration;
 
-/// How long a change waits before the primary is asked. Its active expiry normally removes an expired field meanwhile. The answer
-/// waits as long, so that the stream first brings the renames that the primary had run before it answered.
+/// How long a deferred change waits before the primary is asked. The primary's active expiry normally removes an expired field meanwhile.
+/// The answer is delayed equally, so that the stream first delivers any renames that preceded it.
 const LOOKUP_DELAY: Duration = Duration::from_millis(100);
-/// How long the next lookup waits after one has failed, and how often denied fields are swept.
+/// The delay after a failed lookup, and the interval for rechecking the fields that the primary reported missing.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How many fields one lookup takes, by [`FieldId::bytes`].
+/// The size limit of one lookup, as the sum of [`FieldId::bytes`].
 const LOOKUP_BYTES: usize = 512 * 1024;
-/// How long a primary that does not answer has to remove a field. After that the field counts as alive.
+/// If lookups fail, a field counts as alive once the primary has not removed it for this long.
 const REMOVAL_MS: i64 = 2000;
 
 /// The deferred changes to field deadlines, and the query that asks the primary about those fields.
@@ -25,24 +26,25 @@ pub(super) struct Lookups {
     /// The fields of the lookup that is under way.
     asked: Vec<FieldId>,
     next_at: Option<Instant>,
-    /// The running request comes from [`LateFields`], and is not screened again.
+    /// Whether the running request was produced by [`LateFields`], and so must not be deferred again.
     is_applying: bool,
 }
 
 impl Lookups {
-    /// Whether a cut-over has to wait.
+    /// Whether some fields await the primary's answer. A cut-over from Redis has to wait for them.
     pub(super) fn is_pending(&self) -> bool {
         self.fields.has_unconfirmed()
     }
 }
 
 impl Shard {
-    /// Applies a request without the changes that may revive a field, if it has any. Returns whether it did.
+    /// Applies an `HPERSIST` or `HPEXPIREAT`, deferring the changes that could revive an expired field. Returns false,
+    /// and applies nothing, if none is deferred.
     pub(super) fn apply_without_late_fields(&mut self, name: &str, args: Args<'_>) -> bool {
         if !matches!(name, "hpersist" | "hpexpireat") || self.exec.upstream.late.is_applying {
             return false;
         }
-        // The turn may have begun before the primary ran the request.
+        // Read the clock again: the cached time may be from before the primary ran the request.
         let arrival = UnixMillis(self.env.read_unix_micros() / 1000);
         let (database, now) = (self.exec.upstream.database, self.env.now());
         let store = self.stores.get(self.env.map().owner_of_key(args.at(1)));
@@ -101,7 +103,7 @@ impl Shard {
                 || late.is_pending() && replication.has_drained_redis_stream())
     }
 
-    /// Applies the primary's answer, or asks for the next fields. Returns the bytes that it has looked at.
+    /// Applies the primary's answer, or asks about the next fields. Returns the number of bytes processed.
     pub(super) fn settle_late_fields(&mut self) -> usize {
         if !self.has_due_late_fields() {
             return 0;
@@ -133,7 +135,8 @@ impl Shard {
         spent_bytes
     }
 
-    /// Asks for the first unconfirmed fields. If there are none, it sweeps the denied ones.
+    /// Asks the primary whether the first unconfirmed fields exist. If there are none, rechecks locally the fields that
+    /// it reported missing.
     fn look_late_fields_up(&mut self) -> usize {
         let (late, mut spent_bytes) = (&self.exec.upstream.late, 0);
         let is_sweep = !late.is_pending();
@@ -166,7 +169,7 @@ impl Shard {
         spent_bytes
     }
 
-    /// Returns how long the next lookup waits.
+    /// Applies the primary's answer on which fields exist. Returns the delay until the next lookup.
     fn apply_field_lookup(&mut self, asked: &[FieldId], was_full: bool) -> Duration {
         let replication = self.replication.as_deref_mut();
         match replication.and_then(Replication::take_field_lookup) {
@@ -216,7 +219,7 @@ impl Shard {
         }
     }
 
-    /// Returns whether the field's deadline was changed.
+    /// Applies the deferred TTL change of a field that counts as alive. Returns whether its deadline was changed.
     fn confirm_late_field(&mut self, field: &FieldId) -> bool {
         let store = self.stores.get(self.env.map().owner_of_key(&field.key));
         let request =
