@@ -156,6 +156,7 @@ impl<'a> Lines<'a> {
 
     /// The line on which these bytes start, counted from 1.
     fn number(&self, span: Range<usize>) -> usize {
+        debug_assert_eq!(self.starts.first(), Some(&0), "line 1 starts at offset 0");
         self.starts.partition_point(|start| *start <= span.start)
     }
 

@@ -38,6 +38,10 @@ impl<T: Default> ReadMostly<T> {
             Err(empty) => drop(empty),
         }
         let mut original = self.original.lock();
+        debug_assert!(
+            !original.readers.contains(&shard),
+            "a shard without a reference is not listed as a reader"
+        );
         original.readers.push(shard);
         MutexGuard::map(own.lock(), |own| own.insert(Arc::clone(&original.value)))
     }

@@ -173,6 +173,7 @@ impl Clients {
         let mut line = tickets.line.lock();
         let at = (ticket.number - tickets.first.load(SeqCst)) as usize;
         let place = line.charge(stores, at, &letters);
+        debug_assert!(place.own.is_none(), "only the last part closes a ticket");
         place.own = Some(letters);
         let before = line.bytes;
         while let Some(place) = line.places.pop_front_if(|place| place.own.is_some()) {

@@ -87,6 +87,10 @@ impl ScriptCache {
     }
 
     fn insert(&mut self, digest: Digest, mut script: Script) {
+        debug_assert!(
+            !self.scripts.contains_key(&digest),
+            "a script is counted only once"
+        );
         self.arrivals += 1;
         script.arrival = self.arrivals;
         let kind = usize::from(script.is_loaded);

@@ -221,6 +221,10 @@ impl Stores {
         let mut open = feed.open.lock();
         if open.is_none() {
             let generation = feed.generation.fetch_add(1, SeqCst) + 1;
+            debug_assert!(
+                feed.is_open(),
+                "the generation is odd while the feed is open"
+            );
             feed.has_news.store(false, SeqCst);
             for id in env.all_shards() {
                 let segment = Segment::default();

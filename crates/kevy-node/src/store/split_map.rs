@@ -119,6 +119,10 @@ impl<V> SplitMap<V> {
 
     /// Redistributes the entries of a removed segment over the current segments.
     fn spread(&mut self, segment: Segment<V>) {
+        debug_assert!(
+            !self.segments.is_empty(),
+            "a segment remains to receive the entries"
+        );
         self.table_bytes -= segment.allocation_size();
         segment
             .into_iter()

@@ -40,6 +40,10 @@ impl Outbox {
     fn queue(&mut self, to: ShardId) -> &mut VecDeque<Message> {
         let queue = &mut self.queues[to.index()];
         if queue.is_empty() && to != self.own {
+            debug_assert!(
+                !self.receivers.contains(&to),
+                "a shard with an empty queue is not listed"
+            );
             self.receivers.push(to);
         }
         queue

@@ -434,6 +434,10 @@ impl Shard {
         };
         let keyspace = self.stores.get(source).database(database);
         keyspace.begin_staging(&staging, keys, effects);
+        debug_assert!(
+            rename.staging.is_none(),
+            "a new attempt replaces no live staging"
+        );
         rename.attempts += 1;
         rename.staging = Some(staging);
         false

@@ -64,6 +64,10 @@ impl<P> ReplicaWindow<P> {
             self.bytes -= piece.bytes;
         }
         if self.bytes > backlog_bytes / 2 {
+            debug_assert!(
+                !self.is_given_up,
+                "a window that has given up counts no bytes"
+            );
             if self.pieces[0].at + REPLICA_TIMEOUT <= now {
                 (self.pieces, self.bytes, self.is_given_up) = (VecDeque::new(), 0, true);
             }
