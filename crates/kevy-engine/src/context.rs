@@ -1,4 +1,4 @@
-//! What a command's function is given.
+//! The context in which a command runs.
 
 use crate::{Effects, Keyspace, Wait};
 use alloc::boxed::Box;
@@ -38,7 +38,8 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Runs `command`; an error takes back what was written of the reply and is written instead. Arity was checked.
+    /// Runs `command`, whose arity the caller has checked. If it fails, its partial reply is
+    /// replaced with the error.
     ///
     /// # Errors
     /// The error that was written: for statistics.

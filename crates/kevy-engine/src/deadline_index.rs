@@ -1,4 +1,4 @@
-//! The deadlines of a table's entries in their order, at ten bytes each.
+//! An ordered index of the deadlines of a table's entries, at ten bytes per entry.
 //!
 //! A record holds a deadline and the [`Fingerprint`] of its entry's hash, which is enough to find the entry again.
 
@@ -7,7 +7,7 @@ use crate::segmented::{Fingerprint, Keyed, Place, SegmentedTable};
 use crate::sorted_map::SortedMap;
 use core::ops::Range;
 
-/// What a record costs, with its share of the index.
+/// The memory charged for one record, including its share of the index's overhead.
 pub(crate) const RECORD_BYTES: usize = 12;
 /// Later deadlines, which lie beyond the year 4000, are recorded as this one and never become due here.
 const LATEST_MS: i64 = (1 << (u64::BITS - Fingerprint::HIGH_BITS)) - 1;
@@ -41,7 +41,8 @@ impl Record {
         u32::from(self.low) << u16::BITS | u32::from(self.word as u16)
     }
 
-    /// The hash and the place of an entry that has this record, by the deadline that `deadline_of` reads from it.
+    /// Finds the hash and place of a table entry that matches this record. `deadline_of` reads an
+    /// entry's deadline.
     pub(crate) fn find<E: Keyed>(
         self,
         table: &SegmentedTable<E>,
@@ -57,11 +58,11 @@ impl Record {
     }
 }
 
-/// Records in their order. Two entries may have the same record, which then counts twice.
+/// A multiset of records, ordered by deadline. Two entries may have the same record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeadlineIndex {
     records: SortedMap<Record, ()>,
-    /// For the few records that are there more than once: how many times more.
+    /// The number of extra occurrences of each duplicated record. Duplicates are rare.
     repeats: SortedMap<Record, u32>,
 }
 
@@ -81,7 +82,7 @@ impl DeadlineIndex {
         }
     }
 
-    /// Removes a record once. Says whether it was there.
+    /// Removes one occurrence of `record`. Returns whether it was present.
     pub(crate) fn remove(&mut self, record: Record) -> bool {
         let is_repeated = !self.repeats.is_empty() && self.repeats.get(&record).is_some();
         if !is_repeated {
@@ -105,12 +106,12 @@ impl DeadlineIndex {
             .filter(|record| record.deadline_ms() < now_ms.min(LATEST_MS))
     }
 
-    /// All records in their order, each once.
+    /// Iterates over the distinct records in deadline order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Record> {
         self.records.iter().map(|(record, ())| *record)
     }
 
-    /// The records whose deadlines lie in a range, each as often as it is there.
+    /// Iterates over the records with a deadline in the range, including duplicates.
     pub(crate) fn within(&self, deadlines_ms: Range<i64>) -> impl Iterator<Item = Record> {
         let range = Record::new(deadlines_ms.start, 0)..Record::new(deadlines_ms.end, 0);
         let repeats = self.repeats.range(range.clone());
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_beyond_the_latest_is_never_due() {
+    fn a_deadline_too_large_for_the_index_is_never_due() {
         let mut index = DeadlineIndex::default();
         index.add(Record::new(i64::MAX, 1));
         assert_eq!(index.due(i64::MAX - 1), None);

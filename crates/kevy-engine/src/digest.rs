@@ -1,12 +1,13 @@
-//! What keys hold, in 160 bits: two engines whose keys have the same digest hold the same.
+//! 160-bit digests of keys and values, used to check that two engines hold the same data.
 //!
-//! A key's digest is a SHA-1 over a canonical form of everything that clients can see of it and that lasts: name, type,
-//! value, deadline; deadlines of fields; of a stream its ids, counters, groups, consumers and what is pending. How a value
-//! is stored does not count, nor the order in which members of sets, fields of hashes and members of sorted sets came: their
-//! digests are combined by exclusive or, as those of all keys are. So the digest of a keyspace that is spread over several
-//! shards is the exclusive or of theirs, however many they are.
+//! A key's digest is a SHA-1 over a canonical form of its persistent, client-visible state: name,
+//! type, value, deadline, field deadlines, and a stream's ids, counters, groups, consumers and
+//! pending entries. It does not depend on the encoding, or on the insertion order in sets, hashes
+//! and sorted sets, because element digests are combined by XOR. Key digests are combined in the
+//! same way, so the digest of a dataset is the XOR of its shards' digests, for any number of
+//! shards.
 //!
-//! When a consumer last asked for something is left out: neither the log nor a replica is told.
+//! A stream consumer's last-seen time is excluded, because it is neither logged nor replicated.
 
 use crate::keyspace::{Entry, HIDDEN, ValueRef};
 use crate::value::stream::{Group, StreamId};
@@ -21,12 +22,12 @@ use sha1::{Digest as _, Sha1};
 /// Bytes of a digest.
 const BYTES: usize = 20;
 
-/// A digest; that of nothing is zero. Shown as 40 hexadecimal digits.
+/// A digest, displayed as 40 hexadecimal digits. The digest of an empty dataset is zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest([u8; BYTES]);
 
 impl Digest {
-    /// The digest of a key and what it holds; zero if its time has come.
+    /// The digest of a key and its value, or zero if the key has expired.
     pub fn of_key(entry: &Entry, now: Now) -> Self {
         let value = Self::of_value(entry, now);
         if value == Self::default() {
@@ -35,7 +36,7 @@ impl Digest {
         Form::default().bytes(entry.key()).digest(value).finish()
     }
 
-    /// The digest of a key, for that key in `database`.
+    /// Mixes the database number into a key's digest. Database 0 leaves the digest unchanged.
     #[must_use]
     pub fn in_database(self, database: u32) -> Self {
         if database == 0 || self == Self::default() {
@@ -45,7 +46,7 @@ impl Digest {
         Form::default().bytes(&number).digest(self).finish()
     }
 
-    /// As [`Digest::of_key`], whatever the key is called.
+    /// Like [`Digest::of_key`], but without the key's name.
     pub fn of_value(entry: &Entry, now: Now) -> Self {
         let is_due = |at: UnixMillis| now.unix > at;
         if entry.deadline().is_some_and(is_due) {
@@ -74,8 +75,9 @@ impl Digest {
     }
 }
 
-/// A digest of the effects of a [`Transfer`](crate::keyspace::Transfer), to compare two collections piece by piece. How elements
-/// are grouped into effects does not count, nor the order of those that have none.
+/// An incremental digest of the effects that a [`Transfer`](crate::keyspace::Transfer) emits, used
+/// to compare two collections. It does not depend on how elements are batched into effects, or on
+/// the order of elements in hashes, sets and sorted sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransferDigest {
     digest: Digest,
@@ -84,7 +86,7 @@ pub struct TransferDigest {
 }
 
 impl TransferDigest {
-    /// Takes the next effect.
+    /// Adds the next effect to the digest.
     pub fn add(&mut self, effect: Args<'_>) {
         let name = effect.get(0).unwrap_or_default();
         let (words, is_ordered) = match name {
@@ -103,7 +105,7 @@ impl TransferDigest {
             b"RPUSH" => (1, true),
             _ => (effect.len().max(1), name != b"HPEXPIREAT"),
         };
-        // Without arguments behind its key an effect still counts once.
+        // An effect with no arguments after its key is still hashed once.
         for start in (2..effect.len().max(3)).step_by(words) {
             self.ordered += u64::from(is_ordered);
             let form = Form::default()
@@ -166,7 +168,7 @@ impl Form {
     }
 }
 
-/// Elements whose order means nothing; each is there once.
+/// An order-independent digest of distinct elements.
 #[derive(Default)]
 struct Unordered {
     count: u64,

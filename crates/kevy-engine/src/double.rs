@@ -2,8 +2,8 @@
 //!
 //! Decimal or hexadecimal (`0x1.8p3`) numbers and infinity, each in any case. NaN is never accepted.
 
-/// A double argument, as strictly as Redis takes scores and coordinates: no spaces, not empty, no number that is too large
-/// or, though not zero, too small.
+/// Parses a double as strictly as Redis parses scores and coordinates. Rejects spaces, empty text,
+/// overflow and underflow to zero.
 pub fn parse(text: &[u8]) -> Option<f64> {
     // Most scores are counts or times. A double holds any number of 15 digits exactly.
     if (1..=15).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
@@ -26,8 +26,9 @@ pub fn parse(text: &[u8]) -> Option<f64> {
     (!out_of_range).then_some(if negative { -number } else { number })
 }
 
-/// A double as Redis takes the ends of score ranges: also after spaces, empty (0), ended by a zero byte, or so large or
-/// small that infinity or 0 comes nearest.
+/// Parses a double as leniently as Redis parses the bounds of a score range. Leading spaces are
+/// skipped, a zero byte ends the text, empty text is 0, and out-of-range numbers become infinity or
+/// 0.
 pub fn parse_leniently(text: &[u8]) -> Option<f64> {
     let end = memchr::memchr(0, text).unwrap_or(text.len());
     let text = &text[..end];
@@ -112,7 +113,7 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
     Some(libm::ldexp(mantissa as f64, exponent))
 }
 
-/// The `p-3` after a hexadecimal number; 0 for nothing.
+/// Parses the exponent suffix of a hexadecimal number, such as `p-3`. Empty text yields 0.
 fn binary_exponent(text: &[u8]) -> Option<i64> {
     let Some((b'p' | b'P', text)) = text.split_first() else {
         return text.is_empty().then_some(0);
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_strtod() {
+    fn parses_the_same_numbers_as_strtod() {
         for (text, number) in [
             ("0", 0.0),
             ("-1.5", -1.5),

@@ -1,4 +1,4 @@
-//! The effects of commands: what the log keeps and replicas apply.
+//! Effects: the deterministic commands that describe a write to the log and to replicas.
 
 use alloc::vec::Vec;
 use kevy_proto::log::{DATABASE_TAG, LABEL, RequestList, Requests};
@@ -6,9 +6,11 @@ use kevy_proto::resp::{Args, Span};
 
 /// Collects the effects of commands as canonical requests, in order.
 ///
-/// Each effect concerns the key at its argument 1 only (`FLUSHALL` has none), so that it can be logged by the key's
-/// owner. A `RENAME` also writes its argument 2, and so comes behind a `DEL` of that key, in one keyspace with the other
-/// ([`RenameByName`](crate::keyspace::RenameByName)). kevy's server also lets an effect compute its key from others. If nobody wants effects ([`Effects::off`]) collecting costs one branch.
+/// Each effect changes only the key at argument 1 (`FLUSHALL` has none), so the shard that owns the
+/// key can log it. `RENAME` also writes argument 2, so it follows a `DEL` of that key and needs
+/// both keys in one keyspace ([`RenameByName`](crate::keyspace::RenameByName)). The server also
+/// allows effects that compute a value from other keys. When collection is disabled
+/// ([`Effects::off`]), emitting an effect costs one branch.
 ///
 /// An effect in another database than 0 begins with a [tag](kevy_proto::log::split_effect).
 #[derive(Debug, Default)]
@@ -19,9 +21,9 @@ pub struct Effects {
     database: u32,
     list: RequestList,
     spans: Vec<Span>,
-    /// For each effect, how many spans come before it.
+    /// For each effect, the index of its first span in `spans`.
     starts: Vec<usize>,
-    /// The indexes of the effects that change nothing that anybody can watch.
+    /// The indexes of the effects that must not notify clients, for example through `WATCH`.
     unnoticed: Vec<usize>,
     /// Changes since the start, also counted when effects are not wanted (`rdb_changes_since_last_save`).
     changes: u64,
@@ -29,12 +31,12 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// Counts changes and keeps nothing.
+    /// Creates a collector that counts changes but discards the effects.
     pub fn off() -> Self {
         Self::default()
     }
 
-    /// Keeps every effect.
+    /// Creates a collector that stores every effect.
     pub fn on() -> Self {
         Self {
             wanted: true,
@@ -42,12 +44,13 @@ impl Effects {
         }
     }
 
-    /// Whether effects are kept: for commands whose effect costs something to build.
+    /// Whether effects are being collected. Commands check this before building an expensive
+    /// effect.
     pub fn wanted(&self) -> bool {
         self.wanted
     }
 
-    /// Keeps effects from now on, or no longer. Those that are kept stay.
+    /// Turns collection on or off. Effects that were already collected are retained.
     pub fn want(&mut self, wanted: bool) {
         self.wanted = wanted;
     }
@@ -63,7 +66,7 @@ impl Effects {
         self.database
     }
 
-    /// Lets `emit` add effects in `database`, whichever is chosen.
+    /// Runs `emit` with `database` selected, then restores the previous selection.
     pub fn in_database<T>(&mut self, database: u32, emit: impl FnOnce(&mut Self) -> T) -> T {
         let chosen = core::mem::replace(&mut self.database, database);
         let result = emit(self);
@@ -71,7 +74,7 @@ impl Effects {
         result
     }
 
-    /// Adds an effect that other [`Effects`] have collected, in its own database.
+    /// Adds an effect from another collector unchanged, so that it keeps its original database tag.
     pub fn emit_again(&mut self, effect: Args<'_>) {
         self.in_database(0, |effects| effects.emit_with_tail(&[], effect.iter()));
     }
@@ -100,20 +103,22 @@ impl Effects {
         self.keep(request.iter().copied());
     }
 
-    /// Lets `emit` add effects of which nobody is told.
+    /// Runs `emit` and marks the effects that it adds as not notifying clients.
     pub(crate) fn unnoticed(&mut self, emit: impl FnOnce(&mut Self)) {
         let first = self.len();
         emit(self);
         self.unnoticed.extend(first..self.starts.len());
     }
 
-    /// From now on the effects kept include [labels](LABEL).
+    /// Enables [labels](LABEL): extra effects that name the keyspace event that a replica should
+    /// publish.
     #[doc(hidden)]
     pub fn want_labels(&mut self) {
         self.wants_labels = true;
     }
 
-    /// Lets `emit` add effects on `key` for which replicas publish `event`, or nothing if that is empty.
+    /// Runs `emit` and labels its effects on `key`, so that replicas publish `event` for them (no
+    /// event if it is empty).
     #[inline]
     pub(crate) fn labelled(&mut self, key: &[u8], event: &str, emit: impl FnOnce(&mut Self)) {
         let first = self.len();
@@ -121,7 +126,7 @@ impl Effects {
         self.label(first, key, event);
     }
 
-    /// As `labelled`, for the effects from number `first` on.
+    /// Like `labelled`, for the effects already emitted from index `first` on.
     #[inline]
     pub(crate) fn label(&mut self, first: usize, key: &[u8], event: &str) {
         if self.wants_labels {
@@ -161,14 +166,15 @@ impl Effects {
         self.list.end_request(begin, &mut self.spans[first..]);
     }
 
-    /// The effects kept, as the log has them.
+    /// The collected effects, in the log's encoding.
     #[doc(hidden)]
     #[inline]
     pub fn encoded(&self) -> Requests<'_> {
         self.list.requests()
     }
 
-    /// Takes the effects kept with their buffer, unless that is much larger than they are.
+    /// Moves the collected effects out together with their buffer. Returns `None` if much of the
+    /// buffer is unused.
     #[doc(hidden)]
     pub fn take_encoded(&mut self) -> Option<RequestList> {
         if self.list.is_sparse() {
@@ -203,18 +209,19 @@ impl Effects {
         self.changes
     }
 
-    /// Takes the count of changes; it begins at zero again.
+    /// Returns the number of changes and resets it to zero.
     pub fn take_changes(&mut self) -> u64 {
         core::mem::take(&mut self.changes)
     }
 
-    /// Notes that the command's result may differ from Redis's: several are valid, or kevy can only
-    /// approximate it.
+    /// Flags that the command's result may differ from Redis's, because several results are valid
+    /// or kevy only approximates it.
     pub(crate) fn note_ambiguity(&mut self) {
         self.is_ambiguous = true;
     }
 
-    /// Whether a command that was replayed since the last call may have stored another result where it first ran.
+    /// Returns and clears the flag that a replayed command may have stored a different result than
+    /// on the server that first ran it.
     pub fn take_ambiguity(&mut self) -> bool {
         core::mem::take(&mut self.is_ambiguous)
     }
@@ -234,7 +241,7 @@ impl Effects {
             .map(|(_, effect)| effect)
     }
 
-    /// Forgets the effects kept; the count of changes goes on.
+    /// Discards the collected effects without resetting the change counter.
     pub fn clear(&mut self) {
         self.list.clear();
         self.spans.clear();
@@ -242,7 +249,7 @@ impl Effects {
         self.unnoticed.clear();
     }
 
-    /// Gives back the memory of earlier effects, if none is kept now.
+    /// Frees the buffers if they hold no effects.
     pub fn shrink(&mut self) {
         if self.is_empty() {
             *self = Self {

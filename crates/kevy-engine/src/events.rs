@@ -1,8 +1,8 @@
 //! Events of keys, for keyspace notifications: what happened to which key, by the names and classes of Redis
 //! (<https://redis.io/docs/latest/develop/use/keyspace-notifications/>).
 //!
-//! The keyspace notes what happens to a key by itself (`expired`, `evicted`, `keymiss`, `new`), commands note the rest. An
-//! event whose class nobody wants costs one branch.
+//! The keyspace itself records `expired`, `evicted`, `keymiss` and `new`; commands record all other
+//! events. A disabled event costs one branch.
 
 use crate::keyspace::is_staging_key;
 use alloc::vec::Vec;
@@ -41,7 +41,7 @@ impl EventClasses {
     pub const MODULE: Self = Self(1 << 11);
     /// `n`: a key is new.
     pub const NEW: Self = Self(1 << 12);
-    /// `m`: a key was asked for that is not there.
+    /// `m`: a command read a key that does not exist.
     pub const MISS: Self = Self(1 << 13);
     /// `A`: all classes but `n` and `m`.
     pub const ALL: Self = Self(0b1111_1111_1100);
@@ -64,7 +64,8 @@ impl EventClasses {
         (b'm', Self::MISS),
     ];
 
-    /// Reads letters in any order, `A` among them; `None` if one means nothing.
+    /// Parses the letters of `notify-keyspace-events`, including `A`, in any order. Returns `None`
+    /// for an unknown letter.
     pub fn parse(letters: &[u8]) -> Option<Self> {
         let of = |letter: u8| match letter {
             b'A' => Some(Self::ALL),
@@ -78,19 +79,20 @@ impl EventClasses {
             .try_fold(Self::NONE, |all, letter| Some(all.with(of(*letter)?)))
     }
 
-    /// These and `others`.
+    /// The union of `self` and `others`.
     #[must_use]
     pub const fn with(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
-    /// Whether any of `others` is among these.
+    /// Whether `self` and `others` have a class in common.
     #[inline]
     pub const fn any(self, others: Self) -> bool {
         self.0 & others.0 != 0
     }
 
-    /// The classes that are to be noted: none unless they would be published in some way.
+    /// The classes whose events must be recorded. Without `K` or `E` nothing is published, so the
+    /// set is empty.
     #[must_use]
     pub const fn to_note(self) -> Self {
         if self.any(Self::KEYSPACE.with(Self::KEYEVENT)) {
@@ -125,7 +127,8 @@ pub struct Event {
     pub key: Vec<u8>,
 }
 
-/// What a labelled command has done to its key.
+/// How a command on the primary changed its key. This decides which events a replica publishes for
+/// the command's effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// The command changed the key in place, so the `new` and `del` events of its effects are kept.
@@ -136,7 +139,8 @@ pub(crate) enum Change {
     Replace,
 }
 
-/// The event that a label names, or `None` for an unknown label from a later version.
+/// Looks up the event name that the primary sent in a label effect. Returns `None` for a name from
+/// a later version.
 pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static str)> {
     const EVENTS: &[(EventClasses, Change, &[&str])] = &[
         (
@@ -196,14 +200,15 @@ pub(crate) fn labelled(name: &[u8]) -> Option<(EventClasses, Change, &'static st
     })
 }
 
-/// Events that happened and were not taken yet, in order.
+/// The queue of keyspace events that have not been published yet.
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     wanted: EventClasses,
     /// The database of the next events.
     database: u32,
     noted: Vec<(u32, Event)>,
-    /// A key that went because it became empty: its `del` comes after the event of the command that emptied it.
+    /// A key that was deleted because it became empty. Its `del` event is deferred until after the
+    /// event of the command that emptied it.
     emptied: Option<Vec<u8>>,
     /// On a replica: where the events of each effect begin in `noted`.
     starts: Vec<usize>,
@@ -251,7 +256,8 @@ impl Events {
         }
     }
 
-    /// Replaces the events of the last `count` effects.
+    /// Replaces the events of the last `count` replicated effects with the primary's event `name`.
+    /// An empty name only drops them.
     pub(crate) fn relabel(&mut self, key: &[u8], count: usize, name: &[u8]) {
         if self.wanted == EventClasses::NONE {
             return;
@@ -280,7 +286,7 @@ impl Events {
         }
     }
 
-    /// A collection became empty, and its key is gone.
+    /// Records that `key` was deleted because its collection became empty.
     #[inline]
     pub(crate) fn note_emptied(&mut self, key: &[u8]) {
         if self.wanted.any(EventClasses::GENERIC) {

@@ -1,8 +1,8 @@
 //! Redis's glob patterns: `*`, `?`, `[abc]`, `[a-z]`, `[^a]` and `\` before a character taken literally.
 //!
-//! The pattern is matched with one place to go back to, the last `*`: everything before it is settled, so the cost is at
-//! most pattern times text and no pattern can hold a shard for long. What is accepted equals Redis's matcher, with its
-//! own ideas about unfinished classes.
+//! The matcher backtracks only to the last `*`, so it takes at most pattern length times text
+//! length steps and no pattern can stall a shard for long. It accepts the same input as Redis's
+//! matcher, including its quirks for an unterminated `[` class.
 
 /// Whether all of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {

@@ -1,9 +1,9 @@
-//! What allocations cost, and vectors that take no more of the heap than their length needs.
+//! Estimates of allocation sizes, and helpers that keep a vector's capacity close to its length.
 
 use crate::raw::CompactBytes;
 use alloc::vec::Vec;
 
-/// What an allocator with four size classes to a doubling (mimalloc) spends on `bytes`.
+/// Rounds `bytes` up to its size class, for an allocator with four classes per doubling (mimalloc).
 #[inline]
 pub(crate) fn allocated(bytes: usize) -> usize {
     // A step is a quarter of the highest power of two below the size, and at least 8.
@@ -11,7 +11,7 @@ pub(crate) fn allocated(bytes: usize) -> usize {
     (bytes + mask) & !mask
 }
 
-/// What an allocation of `count` items costs.
+/// The bytes allocated for `count` items.
 #[inline]
 pub(crate) fn allocated_for<T>(count: usize) -> usize {
     allocated(count * size_of::<T>())
@@ -31,11 +31,11 @@ pub(crate) fn grow<T>(items: &mut Vec<T>, more: usize) {
     }
 }
 
-/// Gives memory back once a third of it is unused. Says whether it has.
+/// Shrinks the vector once a third of its capacity is unused. Returns whether it did.
 #[inline]
 pub(crate) fn shrink<T>(items: &mut Vec<T>) -> bool {
     let (len, capacity) = (items.len(), items.capacity());
-    // The room for two items keeps a short vector from moving at every change.
+    // A slack of two items keeps a short vector from being reallocated at every change.
     let is_oversized = capacity > len + len / 2 + 2 || (len == 0 && capacity > 0);
     if is_oversized {
         items.shrink_to(fitting::<T>(len));
@@ -44,7 +44,7 @@ pub(crate) fn shrink<T>(items: &mut Vec<T>) -> bool {
 }
 
 impl<const N: usize> CompactBytes<N> {
-    /// What its allocation costs, if it has one.
+    /// The bytes allocated on the heap, or 0 if the contents are inline.
     #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         allocated(self.heap_len())

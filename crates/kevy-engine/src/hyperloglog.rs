@@ -1,13 +1,16 @@
-//! `HyperLogLog`: how many different elements were added, in a string of at most 12304 bytes, byte for byte as Redis keeps it.
+//! `HyperLogLog`: a cardinality estimate stored in a string of at most 12304 bytes, byte for byte
+//! as in Redis.
 //!
 //! ```text
 //! "HYLL" [encoding: 1][unused: 3][cached count: 8, little endian; top bit set: not valid][registers]
 //! ```
 //!
-//! An element's hash chooses one of 16384 registers, which keeps the longest run of zeros seen behind that choice. Registers
-//! are 6 bits each ([`dense`]) or run lengths ([`sparse`]); the count is estimated from how many registers hold what
-//! ([`estimate`]). Sources: <https://redis.io/docs/latest/develop/data-types/probabilistic/hyperloglogs/>, the format's
-//! description at <http://antirez.com/news/75>, and redis-server 7.0, which every payload was compared with.
+//! An element's hash selects one of 16384 registers, which keeps the longest run of zeros seen in
+//! the remaining hash bits. Registers take 6 bits each ([`dense`]) or are run-length encoded
+//! ([`sparse`]). The count is estimated from a histogram of their values ([`estimate`]). Sources:
+//! <https://redis.io/docs/latest/develop/data-types/probabilistic/hyperloglogs/>, the format's
+//! description at <http://antirez.com/news/75>, and redis-server 7.0, which every payload was
+//! compared with.
 
 mod dense;
 mod estimate;
@@ -43,7 +46,7 @@ pub enum Encoding {
     Sparse = 1,
 }
 
-/// The registers are not what the format allows.
+/// The error for registers that violate the `HyperLogLog` format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrupted;
 
@@ -52,12 +55,12 @@ pub struct Corrupted;
 pub struct Observation {
     /// Which register.
     pub index: usize,
-    /// The least that the register holds afterwards: `1..=51`.
+    /// The register's minimum value after the element is added: `1..=51`.
     pub count: u8,
 }
 
 impl Observation {
-    /// What adding `element` does.
+    /// Hashes `element` to its register and value.
     pub fn of(element: &[u8]) -> Self {
         let hash = hash::murmur64a(element);
         let run = hash >> INDEX_BITS | 1 << RUN_BITS;
@@ -68,7 +71,8 @@ impl Observation {
     }
 }
 
-/// How the registers in `bytes` are kept; `None` if `bytes` are no `HyperLogLog`. Their content is not checked.
+/// Reads the encoding from the header, or returns `None` if `bytes` is not a `HyperLogLog`. The
+/// registers are not validated.
 pub fn encoding(bytes: &[u8]) -> Option<Encoding> {
     if bytes.len() < HEAD_BYTES || !bytes.starts_with(MAGIC) {
         return None;
@@ -94,8 +98,8 @@ fn head(encoding: Encoding) -> Vec<u8> {
     bytes
 }
 
-/// Raises a register, if it holds less; says whether it did. A sparse `HyperLogLog` that grows
-/// beyond `sparse_max_bytes`, or that cannot hold the count, becomes dense.
+/// Raises a register to the observed count, and returns whether it changed. A sparse `HyperLogLog`
+/// becomes dense if it would exceed `sparse_max_bytes` or cannot represent the count.
 ///
 /// # Errors
 /// If the registers are corrupted; some bytes may have changed.
@@ -117,7 +121,7 @@ pub fn raise(
     }
 }
 
-/// Raises a register of a dense `HyperLogLog` in place; says whether it held less.
+/// Raises a register of a dense `HyperLogLog` in place. Returns whether it changed.
 pub fn raise_dense(bytes: &mut [u8], observation: Observation) -> bool {
     bytes
         .get_mut(HEAD_BYTES..)
@@ -145,7 +149,7 @@ pub(crate) fn set_dense(bytes: &mut Vec<u8>, registers: &[u8]) {
     dense::pack(registers, &mut bytes[HEAD_BYTES..]);
 }
 
-/// Raises `registers` to those of `bytes`.
+/// Sets each of `registers` to the maximum of itself and the corresponding register in `bytes`.
 ///
 /// # Errors
 /// If the registers are corrupted.
@@ -211,7 +215,7 @@ pub fn sparse_runs(bytes: &[u8]) -> impl Iterator<Item = (u8, usize, bool)> {
     runs.map(|run| (run.count, run.length, run.bytes > 1))
 }
 
-/// Gives `each` the registers as runs: a value and how many registers in a row hold it.
+/// Calls `each` with the value and length of every run of registers.
 fn each_run(
     bytes: &[u8],
     mut each: impl FnMut(u8, usize) -> Result<(), Corrupted>,
@@ -234,21 +238,21 @@ fn whole(registers: usize) -> Result<(), Corrupted> {
     }
 }
 
-/// The count estimated before, if nothing changed since.
+/// The estimate cached in the header, if it is still valid.
 pub fn cached_count(bytes: &[u8]) -> Option<i64> {
     let cached = bytes.get(CACHE_AT..)?.first_chunk()?;
     let cached = i64::from_le_bytes(*cached);
     (cached >= 0).then_some(cached)
 }
 
-/// Keeps an estimated count.
+/// Caches an estimate in the header.
 pub fn cache_count(bytes: &mut [u8], count: i64) {
     if let Some(cache) = bytes.get_mut(CACHE_AT..HEAD_BYTES) {
         cache.copy_from_slice(&count.to_le_bytes());
     }
 }
 
-/// Notes that the cached count is not valid any more.
+/// Invalidates the cached estimate.
 pub fn forget_count(bytes: &mut [u8]) {
     if let Some(flag) = bytes.get_mut(CACHE_FLAG_AT) {
         *flag |= CACHE_INVALID;
@@ -318,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_bytes_are_refused_or_found_corrupted() {
+    fn invalid_headers_are_rejected_and_corrupt_registers_do_not_panic() {
         for bytes in [
             &b""[..],
             b"HYLL",
@@ -338,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_count_is_valid_until_it_is_forgotten() {
+    fn a_cached_count_is_returned_until_it_is_invalidated() {
         let mut bytes = empty();
         assert_eq!(cached_count(&bytes), Some(0));
         cache_count(&mut bytes, 77);

@@ -1,10 +1,11 @@
-//! What a key holds and what a command does to it.
+//! kevy's data types and the commands that operate on them.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To keep data in your own process, use
 //! `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may change in any release.
 //!
-//! The engine is one shard's data: a [`Keyspace`] and the commands over it. It knows no socket, no clock, no other shard:
-//! a [`Context`] brings the time, the keys, a place for the reply and a place for the effects.
+//! The engine is one shard's data: a [`Keyspace`] and the commands over it. It has no access to
+//! sockets, clocks or other shards. A [`Context`] supplies the time, the keys, and buffers for the
+//! reply and the effects.
 //!
 //! A command is one row plus one function, in one file per family ([`commands`]). Its function
 //! * reads and changes the keyspace,
@@ -57,9 +58,9 @@ use kevy_proto::resp::{Args, ErrorReply};
 /// The function of a command.
 pub type Run = fn(&mut Context<'_>, Args<'_>) -> Result<(), ErrorReply>;
 
-/// A command of the engine: row and function together.
+/// An engine command: its metadata and its implementation.
 pub type Command = Row<Run>;
 
-/// A command of the engine as its file declares it.
+/// The declaration of an engine command, as written in the `commands` modules.
 #[doc(hidden)]
 pub type CommandSpec = kevy_proto::command::Spec<Run>;

@@ -23,7 +23,8 @@ const MAX_EXPONENT: i64 = 16384 - 64;
 const MAX_DECIMAL_EXPONENT: i64 = 4940;
 /// Decimal numbers below ten to the power of this are zero.
 const MIN_DECIMAL_EXPONENT: i64 = -4960;
-/// Where a written exponent stops growing: beyond every length of text and every limit.
+/// A parsed exponent saturates at this value, which exceeds both the maximum text length and every
+/// valid exponent.
 const EXPONENT_CAP: i64 = 1_000_000;
 /// The largest power of ten that the fast path handles: 10^18 takes 60 bits.
 const SHORT_EXPONENT: usize = 18;
@@ -75,7 +76,7 @@ impl LongDouble {
         self.magnitude == Magnitude::Infinite
     }
 
-    /// The sum, rounded; `None` if it is infinite or no number.
+    /// The rounded sum, or `None` if it is infinite or NaN.
     pub fn checked_add(self, other: Self) -> Option<Self> {
         let sum = add(
             (self.negative, self.magnitude),
@@ -191,7 +192,8 @@ fn parse_decimal(text: &[u8]) -> Option<Magnitude> {
     })
 }
 
-/// The quotient of at most 18 digits and ten to the power of `scale`, at most 18: all in registers.
+/// Divides a number of at most 18 digits by `10^scale`, for a `scale` of at most 18. This needs no
+/// big-number arithmetic.
 fn divide_short(digits: impl Iterator<Item = u8>, scale: usize) -> Magnitude {
     let number = digits.fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0'));
     let shift = number.leading_zeros() + 64;
@@ -235,13 +237,15 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Magnitude> {
     in_range(round(bits, exponent, rest))
 }
 
-/// `None` for what `strtold` reports as out of range: infinity, and zero that was written as something else.
+/// Returns `None` if a nonzero number overflowed to infinity or underflowed to zero, which
+/// `strtold` reports as out of range.
 fn in_range(magnitude: Magnitude) -> Option<Magnitude> {
     (magnitude != Magnitude::Infinite && magnitude != ZERO).then_some(magnitude)
 }
 
-/// The number nearest to `bits` (plus a fraction, if `rest`) times two to the power of `exponent`; a tie goes to the even
-/// one. With a rest, at least 66 bits must be significant, so that the rest lies below the first dropped bit.
+/// Rounds `bits * 2^exponent` to the nearest value, with ties to even. `rest` is a sticky flag for
+/// a nonzero fraction below `bits`. If it is set, `bits` must have at least 66 significant bits, so
+/// that the fraction lies below the first dropped bit.
 fn round(bits: u128, exponent: i64, rest: bool) -> Magnitude {
     if bits == 0 {
         return ZERO;
@@ -270,7 +274,8 @@ fn round(bits: u128, exponent: i64, rest: bool) -> Magnitude {
     }
 }
 
-/// Drops the lowest `drop` bits, from 1 to 128, to the nearest, or even, mantissa of at most 64 bits.
+/// Rounds off the lowest `drop` bits (1 to 128), with ties to even. Returns a mantissa of at most
+/// 64 bits and its exponent.
 fn round_off(bits: u128, drop: u32, rest: bool, exponent: i64) -> (u128, i64) {
     let kept = bits.checked_shr(drop).unwrap_or(0);
     let half = 1_u128 << (drop - 1);

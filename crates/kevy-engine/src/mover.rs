@@ -1,8 +1,8 @@
-//! Moves allocations off sparse pages, a bounded amount in each step.
+//! Defragmentation: moves allocations off sparsely used pages, a bounded amount in each step.
 //!
-//! An allocator returns a page only when all of it is free. When deletions leave a few blocks on each of many pages, one pass that
-//! copies those blocks fills some of the pages and empties the others. A move changes an address and nothing else, so sizes and
-//! captures stay as they are.
+//! An allocator returns a page only when all of it is free. When deletions leave a few blocks on
+//! each of many pages, copying those blocks fills some pages and empties the others. A move changes
+//! only an address, so memory accounting and running snapshots are unaffected.
 
 use crate::raw::{CompactBytes, address_of, reallocate};
 use alloc::boxed::Box;
@@ -12,13 +12,13 @@ use core::any::Any;
 /// A step ends once it has looked at this many allocations, or moved this many bytes.
 const STEP_VISITS: usize = 1280;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A step cannot end inside of a part. Beyond this many bytes it leaves the rest of the part to the
-/// next pass.
+/// A hard limit on the bytes moved per step, needed because a step cannot pause within
+/// [`Mover::part`]. Further allocations are left to the next pass.
 const MOST_STEP_BYTES: usize = 4 * STEP_BYTES;
 /// Larger allocations have pages of their own.
 const LARGEST_MOVED_BYTES: usize = 512 * 1024;
 
-/// One step of a pass.
+/// The state of one defragmentation step.
 pub(crate) struct Mover<'a> {
     /// Tells whether an allocation is on a sparse page, given an empty slice at its address.
     is_sparse: &'a dyn Fn(&[u8]) -> bool,
@@ -27,7 +27,8 @@ pub(crate) struct Mover<'a> {
     visits: usize,
     stayed: usize,
     moved_bytes: usize,
-    /// Of the parts of the present structure: how many an earlier step has done, how many were passed, and whether one was put off.
+    /// Progress within the current data structure: the parts finished by earlier steps, the parts
+    /// skipped or processed so far, and whether any part was deferred.
     parts_done: usize,
     parts_passed: usize,
     is_unfinished: bool,
@@ -51,24 +52,25 @@ impl<'a> Mover<'a> {
         self.moved_bytes
     }
 
-    /// How many of the allocations that it has looked at have moved, and how many have stayed.
+    /// The numbers of inspected allocations that were moved and left in place.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.originals.len(), self.stayed)
     }
 
-    /// Whether the step has done its share.
+    /// Whether the step has used up its work budget.
     #[inline]
     pub(crate) fn is_exhausted(&self) -> bool {
         self.visits >= STEP_VISITS || self.moved_bytes >= STEP_BYTES
     }
 
-    /// Counts work other than looking at an allocation.
+    /// Charges one unit of work to the step's budget without inspecting an allocation.
     #[inline]
     pub(crate) fn note_visit(&mut self) {
         self.visits += 1;
     }
 
-    /// Runs `visit` on a structure of which `parts_done` parts are done. Returns the new number, or `None` once all are.
+    /// Runs `visit` on a data structure, skipping its first `parts_done` parts. Returns the number
+    /// of finished parts, or `None` once all are finished.
     #[inline]
     pub(crate) fn resume(
         &mut self,
@@ -80,7 +82,8 @@ impl<'a> Mover<'a> {
         self.is_unfinished.then_some(self.parts_passed)
     }
 
-    /// Runs `visit` on the next part of a structure, if this step is the one to do it. Parts do not nest.
+    /// Runs `visit` on the next part of a data structure, unless an earlier step did so or this
+    /// step's budget is spent. Calls must not nest.
     #[inline]
     pub(crate) fn part(&mut self, visit: impl FnOnce(&mut Self)) {
         if self.parts_passed < self.parts_done {
@@ -94,7 +97,8 @@ impl<'a> Mover<'a> {
         }
     }
 
-    /// Whether the allocation that holds `content` is to move. The caller then moves it, and gives the original to [`Mover::keep`].
+    /// Whether the allocation that holds `content` should be moved. If so, the caller must copy it
+    /// and pass the original to [`Mover::keep`].
     #[inline]
     pub(crate) fn wants<T: ?Sized>(&mut self, content: &T) -> bool {
         let bytes = size_of_val(content);
@@ -107,7 +111,7 @@ impl<'a> Mover<'a> {
         is_wanted
     }
 
-    /// Puts `copy` in the place of `owner`.
+    /// Replaces `*owner` with `copy`, and frees the original when the step ends.
     pub(crate) fn replace<T: 'static>(&mut self, owner: &mut T, copy: T) {
         self.keep(core::mem::replace(owner, copy));
     }

@@ -11,7 +11,7 @@ pub fn integer(text: &[u8]) -> Result<i64, ErrorReply> {
     parse_i64(text).ok_or(ErrorReply::NotInteger)
 }
 
-/// The index of a database, where there is only database 0.
+/// Validates a database index for a server that has only database 0.
 ///
 /// # Errors
 /// [`ErrorReply::NotInteger`], or that it is outside of 32 bits, or that there is no such database.

@@ -16,14 +16,14 @@ use core::ptr::NonNull;
 pub(crate) use thin::{ShortBytes, Thin};
 pub(crate) use vectors::with_wide_vectors;
 
-/// The length of a [`TaggedBox`] that holds no bytes, but a value.
+/// The special length that marks a [`TaggedBox`] as holding a `T` instead of bytes.
 const VALUE: u64 = (1 << LENGTH_BITS) - 1;
 const LENGTH_BITS: u32 = 30;
 /// How many bytes a [`TaggedBox`] can hold.
 pub(crate) const TAGGED_BYTES: usize = VALUE as usize - 1;
 
-/// A `Box<[u8]>` of less than 1 GiB, or a `Box<T>`. The other 34 bits of its length word are the owner's: what is kept there neither
-/// enlarges the allocation nor needs a second cache line.
+/// A `Box<[u8]>` of less than 1 GiB, or a `Box<T>`. The 34 spare bits of its length word hold a tag
+/// for the caller, which neither enlarges the allocation nor needs a second cache line.
 pub(crate) struct TaggedBox<T> {
     /// Invariant: if the length is [`VALUE`], a `Box<T>` that nothing else owns. Otherwise, with the length, such a `Box<[u8]>`.
     start: NonNull<u8>,
@@ -45,7 +45,7 @@ unsafe impl<T: Send> Send for TaggedBox<T> {}
 unsafe impl<T: Sync> Sync for TaggedBox<T> {}
 
 impl<T> TaggedBox<T> {
-    /// The bytes of `parts`, one behind the other.
+    /// Concatenates `parts` into a new allocation.
     ///
     /// # Panics
     /// If they are more than [`TAGGED_BYTES`].

@@ -1,5 +1,5 @@
-//! A table from hash to entry, for the keys of a shard and for what large values hold: extendible hashing over small
-//! segments.
+//! The hash table for a shard's keys and for the elements of large values. It uses extendible
+//! hashing over small segments.
 //!
 //! ```text
 //! hash (64 bits) = [directory index: depth bits][...][tag and home inside the segment: low bits]
@@ -28,12 +28,14 @@ pub(crate) use scan::spread_ranges;
 pub(crate) use segment::Fingerprint;
 use segment::{SEGMENT_ENTRIES, Segment, hash_of};
 
-/// A full segment with more entries than this splits; with fewer (many removals left marks) its index is rebuilt.
+/// A full segment with more entries than this is split. Otherwise tombstones fill it, and its index
+/// is rebuilt.
 const SPLIT_ABOVE: usize = SEGMENT_ENTRIES / 8 * 7;
-/// Two neighbours with at most this many entries together become one.
+/// Two sibling segments merge when they hold at most this many entries together.
 const MERGE_BELOW: usize = SEGMENT_ENTRIES / 4;
-/// The directory may be this many times as long as full segments would need. With an even hash a quarter of it is never
-/// exceeded; without this limit, keys chosen to share a hash prefix could make it as long as memory.
+/// Limits the directory to this multiple of the length that full segments would need.
+/// Well-distributed hashes stay below a quarter of that. Without the limit, keys crafted to share a
+/// hash prefix could exhaust memory.
 const DIRECTORY_SLACK: usize = 64;
 /// Bits of a hash that are its position in `SCAN` order.
 const POSITION_BITS: u32 = 40;
@@ -42,10 +44,11 @@ pub(crate) const POSITIONS: u64 = 1 << POSITION_BITS;
 /// The most bits of a hash that the directory uses: more segments than memory holds.
 const MAX_DEPTH: u32 = 32;
 
-/// Sizes that the list of segments skips. mimalloc sets 4 MB aside for such a block, and huge pages make all of that resident.
+/// Allocation sizes that the vector of segments avoids. mimalloc reserves 4 MB for such a block,
+/// and huge pages make all of it resident.
 const SPARSE_BYTES: Range<usize> = 80 * 1024..572 * 1024;
 
-/// Whoever reads all keys of a segment prefetches this many, so that their cache misses overlap.
+/// Loops over a segment's keys prefetch this many keys ahead, so that the cache misses overlap.
 const KEYS_AHEAD: usize = 16;
 
 /// Where an entry is; valid until the table's next insertion or removal.
@@ -56,19 +59,19 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// No entry is there.
+    /// A place that never refers to an entry.
     pub(crate) const NOWHERE: Self = Self {
         segment: 0,
         position: u32::MAX,
     };
 }
 
-/// What a table finds its entries by.
+/// A table entry that contains its own key.
 pub(crate) trait Keyed {
     /// The key.
     fn key(&self) -> &[u8];
 
-    /// Begins to load the key into the cache, if it lies apart.
+    /// Prefetches the key, if it is in a separate allocation.
     fn prefetch_key(&self) {}
 }
 
@@ -97,7 +100,7 @@ pub(crate) struct SegmentedTable<E> {
     hasher: FixedState,
     /// Bits of the hash that index the directory: `1..=MAX_DEPTH`.
     depth: u32,
-    /// Invariant: `2^depth` numbers of segments.
+    /// Maps each hash prefix to an index in `segments`. Invariant: its length is `2^depth`.
     directory: Vec<u32>,
     segments: Vec<Segment<E>>,
     /// Invariant: how many segments there are of each depth up to the directory's.
@@ -123,7 +126,7 @@ impl<E: Keyed> SegmentedTable<E> {
         }
     }
 
-    /// The hash of `key`: seeded, so that nobody outside can choose it.
+    /// The hash of `key`. It is seeded, so that clients cannot craft collisions.
     #[inline]
     pub(crate) fn hash(&self, key: &[u8]) -> u64 {
         hash_of(&self.hasher, key)
@@ -134,7 +137,7 @@ impl<E: Keyed> SegmentedTable<E> {
         self.len
     }
 
-    /// The entry with `hash` for which `is_it` says yes.
+    /// Finds the entry with `hash` that satisfies `is_it`.
     #[inline(always)]
     #[expect(
         clippy::inline_always,
@@ -149,7 +152,7 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
-    /// An entry whose hash may have `fingerprint`, and for which `is_it` says yes.
+    /// Finds an entry that satisfies `is_it`, given only the hash bits in `fingerprint`.
     pub(crate) fn find_by_fingerprint(
         &self,
         fingerprint: Fingerprint,
@@ -187,7 +190,7 @@ impl<E: Keyed> SegmentedTable<E> {
         segment.get(place.position as usize)
     }
 
-    /// The entry at `place`, to be changed; its key must stay.
+    /// Mutable access to the entry at `place`. The caller must not change its key.
     #[inline]
     pub(crate) fn get_mut(&mut self, place: Place) -> Option<&mut E> {
         self.segments[place.segment as usize].get_mut(place.position as usize)
@@ -241,7 +244,7 @@ impl<E: Keyed> SegmentedTable<E> {
 
     /// Bytes that the table takes on the heap without what its entries point to: an estimate in constant time.
     pub(crate) fn heap_bytes(&self) -> usize {
-        /// Two bytes in an index that is two thirds full.
+        /// Each entry has a two-byte slot in an index that is about two thirds full.
         const INDEX_BYTES: usize = 3;
         // Allocations are assumed to have an eighth of spare capacity.
         self.len * (size_of::<E>() + size_of::<E>() / 8 + INDEX_BYTES)
@@ -265,7 +268,8 @@ impl<E: Keyed> SegmentedTable<E> {
         }
     }
 
-    /// Moves the allocations of one segment, if there is one with this number, and returns its entries. Their keys must stay.
+    /// Defragments segment `number`, if it exists, and returns its entries. The caller must not
+    /// change their keys.
     pub(crate) fn relocate_segment(
         &mut self,
         number: usize,
@@ -310,7 +314,7 @@ impl<E: Keyed> SegmentedTable<E> {
         self.directory[(hash >> (64 - self.depth)) as usize]
     }
 
-    /// The directory's indices that lead to the segment of `hash`: first and number.
+    /// The start and length of the directory range that points to the segment of `hash`.
     fn indices_of(&self, hash: u64, segment_depth: u32) -> (usize, usize) {
         let index = (hash >> (64 - self.depth)) as usize;
         let span = 1 << (self.depth - segment_depth);
@@ -388,7 +392,7 @@ impl<E: Keyed> SegmentedTable<E> {
             let (first, span) = self.indices_of(moved.some_hash(), moved.depth());
             self.directory[first..first + span].fill(number);
         }
-        // The list grows by doubling, so it shrinks later than other vectors do.
+        // This vector grows by doubling, so shrink it only once it is at most a quarter full.
         let len = self.segments.len();
         if len <= self.segments.capacity() / 4
             && len * size_of::<Segment<E>>() < SPARSE_BYTES.start / 2
@@ -443,7 +447,7 @@ impl<E: Keyed> SegmentedTable<E> {
         true
     }
 
-    /// Shortens the directory as long as no segment needs its last bit.
+    /// Halves the directory while no segment uses its full depth.
     fn halve_directory(&mut self) {
         while self.depth > 1 && self.of_depth[self.depth as usize] == 0 {
             self.directory = self.directory.iter().step_by(2).copied().collect();
@@ -539,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_finds_its_entry_also_in_a_deep_directory() {
+    fn a_partial_hash_finds_its_entry_even_if_the_directory_uses_more_bits() {
         let mut table = Table::new(3);
         (0..2_000).for_each(|number| add(&mut table, number));
         for extra_bits in [0, Fingerprint::HIGH_BITS + 2 - table.depth] {

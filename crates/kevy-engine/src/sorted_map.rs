@@ -1,4 +1,4 @@
-//! An ordered map whose memory follows its length.
+//! An ordered map whose memory use is proportional to its length.
 //!
 //! A `BTreeMap` takes a whole node for its first item, and leaves its nodes half empty if items come in order, as deadlines and the
 //! ids of a stream do. Here the items lie in sorted chunks, each in an allocation of about its size, and a tree holds only the chunks.
@@ -21,7 +21,7 @@ type Chunk<K, V> = Vec<(K, V)>;
 /// Values by key, in the order of the keys.
 #[derive(Clone, Debug)]
 pub(crate) struct SortedMap<K, V> {
-    /// The lowest items. Invariant: it is empty only if the map is.
+    /// The chunk with the lowest keys. Invariant: it is empty only if the map is.
     first: Chunk<K, V>,
     /// Invariant: `None` if it would have no chunks.
     rest: Option<Box<Rest<K, V>>>,
@@ -186,7 +186,7 @@ impl<K: Ord + Clone, V> SortedMap<K, V> {
         core::iter::once(&mut self.first).chain(later)
     }
 
-    /// The chunk for `key` with its bound, unless that is the first chunk.
+    /// The chunk that covers `key`, with its lower bound. Returns `None` for the first chunk.
     #[inline]
     fn later_chunk_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &Chunk<K, V>)>
     where
@@ -291,7 +291,8 @@ fn search<K: Borrow<Q>, V, Q: Ord + ?Sized>(chunk: &[(K, V)], key: &Q) -> Result
     }
 }
 
-/// Inserts `item` at `at` of a full chunk, and returns the upper part. Items that come in order leave full chunks behind.
+/// Splits a full chunk to insert `item` at `at`, and returns the upper part. An append splits at
+/// the end, so that ascending insertions leave full chunks.
 fn split<T>(chunk: &mut Vec<T>, at: usize, item: T) -> Vec<T> {
     let middle = if at == chunk.len() {
         at

@@ -18,10 +18,10 @@ pub(crate) fn push_varint(bytes: &mut Vec<u8>, number: usize) {
     bytes.extend_from_slice(encode::usize(number, &mut encode::usize_buffer()));
 }
 
-/// Room for any number.
+/// The maximum encoded size of a 64-bit number.
 pub(crate) const MAX_VARINT_BYTES: usize = 10;
 
-/// `number`, at the start of `buffer`.
+/// Encodes `number` into `buffer`, and returns the encoded bytes.
 pub(crate) fn write_varint(buffer: &mut [u8; MAX_VARINT_BYTES], number: usize) -> &[u8] {
     encode::u64(number as u64, buffer)
 }

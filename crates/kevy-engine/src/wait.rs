@@ -1,9 +1,9 @@
-//! What a blocking command says when there is nothing for it.
+//! How a blocking command reports that it has to wait.
 //!
-//! The commands themselves never wait. One that finds nothing writes the null reply, which is what `MULTI` gets, and leaves
-//! a [`Wait`] in its [`Context`](crate::Context). A host that lets clients wait takes the null reply back and runs the
-//! request of the [`Wait`] again whenever one of its keys may have become of use ([`Awaited::suits`]), until a run leaves no
-//! `Wait` any more.
+//! Commands never block themselves. A command that finds no data writes the null reply, as it must
+//! inside `MULTI`, and leaves a [`Wait`] in its [`Context`](crate::Context). To block the client,
+//! the server discards that reply and reruns the request whenever one of its keys may be ready
+//! ([`Awaited::suits`]), until a run leaves no `Wait`.
 
 use crate::commands::{awaited_group, group_has_news};
 use crate::double;
@@ -16,7 +16,7 @@ use kevy_proto::command::{Flags, Keys};
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 
-/// Where commands that wait have their keys: all arguments but the last, which says how long.
+/// The key positions of commands like `BLPOP`: all arguments except the final timeout.
 pub(crate) const KEYS_BEFORE_TIMEOUT: Keys = Keys::Range {
     first: 1,
     last: -2,
@@ -26,17 +26,17 @@ pub(crate) const KEYS_BEFORE_TIMEOUT: Keys = Keys::Range {
 /// What a client waits for.
 #[derive(Clone, Debug)]
 pub struct Wait {
-    /// How long; `None`: for ever. When it has passed the reply is the null array.
+    /// How long to block, or `None` for no limit. On timeout the reply is a null array.
     pub timeout: Option<Duration>,
-    /// The request to run again, if it is another than the one that was run.
+    /// The request to retry, if it differs from the original.
     pub request: Option<RequestBuffer>,
-    /// How many of its keys are waited for: the first ones. Those behind them are only written to.
+    /// The number of leading keys to block on. Any later keys are destinations, as in `BLMOVE`.
     pub sources: usize,
-    /// What must be at a key that is waited for.
+    /// The kind of value that unblocks the client.
     pub awaited: Awaited,
 }
 
-/// What must be at a key for its waiter to run again.
+/// The kind of value that a key must hold for a blocked client's request to be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
     /// A list.
@@ -50,12 +50,12 @@ pub enum Awaited {
 }
 
 impl Awaited {
-    /// Whether the waiter with the request `args` is to run again, now that `entry` is at the key.
+    /// Whether the blocked request `args` should be retried now that its key holds `entry`.
     pub fn suits(self, entry: Option<&Entry>, args: Args<'_>) -> bool {
         self.kind(args).has_news(entry, i64::MAX)
     }
 
-    /// All that decides whether the waiter with the request `args` is to run again.
+    /// Extracts the condition under which the blocked request `args` should be retried.
     pub fn kind(self, args: Args<'_>) -> WaiterKind {
         WaiterKind(match self {
             Self::List => Need::Type("list"),
@@ -69,14 +69,15 @@ impl Awaited {
     }
 }
 
-/// A class of waiters that the same values can serve.
+/// The wake-up condition of a blocked client. Clients with equal conditions are served by the same
+/// values.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterKind(Need);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Need {
     Type(&'static str),
-    /// Readers of this group, with the idle time from which they claim entries.
+    /// `XREADGROUP` on this group, with the minimum idle time of its `CLAIM` option.
     Group(Box<[u8]>, Option<i64>),
 }
 

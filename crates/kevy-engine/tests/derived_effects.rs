@@ -1,4 +1,4 @@
-//! Effects that name a request in place of its result.
+//! Tests of logging a request, such as `SUNIONSTORE`, instead of its result.
 
 use crate::runner::{NOW, empty, replay, run_at};
 use kevy_engine::digest::Digest;
@@ -29,7 +29,7 @@ impl Primary {
         }
     }
 
-    /// Returns the names of the effects.
+    /// Runs a command, and returns the command names of its effects.
     fn run(&mut self, line: &str) -> Vec<String> {
         let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
         let first = self.effects.len();
@@ -57,8 +57,8 @@ impl Primary {
     }
 }
 
-/// The state of all keys, including that of what has expired by now, and of the deadlines
-/// themselves.
+/// A description of every key with its deadline. Digests use the start time, so they include data
+/// that has expired since.
 fn state(keyspace: &mut Keyspace) -> BTreeSet<String> {
     let mut state = BTreeSet::new();
     for database in 0..2 {
@@ -205,7 +205,7 @@ fn a_result_is_logged_as_its_request_unless_expired_inputs_may_be_hidden() {
 }
 
 #[test]
-fn the_work_of_a_replay_is_counted_by_what_a_request_reads() {
+fn replay_cost_is_estimated_from_the_input_bytes_that_a_request_reads() {
     let mut primary = Primary::filled(Partition::default(), "");
     let mut read_by = |line| {
         primary.run(line);

@@ -1,4 +1,4 @@
-//! What a digest tells apart, and what it does not.
+//! Tests of which differences in data change `DEBUG DIGEST`.
 
 use bytes::BytesMut;
 use kevy_engine::keyspace::Keyspace;
@@ -26,7 +26,7 @@ impl Engine {
         }
     }
 
-    /// Runs requests (words between blanks, one to a line); the reply of the last one.
+    /// Runs one space-separated request per line, and returns the last reply.
     fn run(&mut self, requests: &str) -> String {
         let mut out = BytesMut::new();
         for line in requests.lines() {

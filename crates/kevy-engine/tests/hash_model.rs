@@ -42,7 +42,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A field's value and deadline, hidden fields included until they are removed.
+/// Each field's value and deadline, including expired fields that have not been removed yet.
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<i64>)>;
 
 struct World {
@@ -244,7 +244,7 @@ fn a_hash_becomes_large_at_its_limits_and_stays_so() {
 }
 
 #[test]
-fn heap_bytes_follow_what_is_held() {
+fn heap_bytes_grow_and_shrink_with_the_number_of_fields() {
     let limits = EncodingLimits::default();
     let mut hash = Hash::default();
     for number in 0..20_000_u16 {

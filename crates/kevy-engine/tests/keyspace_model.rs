@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    /// Forgets a key of the model that have expired.
+    /// Removes `key` from the model if it has expired.
     fn settle(&mut self, key: &[u8]) {
         let now = self.now.unix.0;
         if let Some((_, Some(deadline))) = self.model.get(key)
@@ -332,7 +332,7 @@ proptest! {
 }
 
 #[test]
-fn a_rename_of_what_expired_leaves_the_target_alone() {
+fn renaming_an_expired_key_leaves_the_destination_unchanged() {
     let mut world = World::new();
     for step in [
         Step::Set(3, b"gone".to_vec(), Some(-5)),
@@ -372,7 +372,7 @@ fn scan_honours_count_and_returns_each_key_of_an_unchanged_keyspace_once() {
 }
 
 #[test]
-fn a_cursor_of_a_partition_that_does_not_exist_is_at_the_end() {
+fn a_cursor_for_another_partition_ends_the_scan() {
     let keyspace = Keyspace::with_partition(3, Partition { index: 1, count: 2 });
     for external in [0, 2, u64::MAX, 5 << 12] {
         let step = keyspace.scan(Cursor::from_external(external), 10);

@@ -1,5 +1,6 @@
-//! A snapshot holds what was there when it began, whatever happens while it is taken; with the effects of what happened
-//! since it gives the state now. A dump holds the same as an RDB file.
+//! Checks that a snapshot holds the state at its start despite concurrent writes, and that
+//! replaying the later effects yields the current state. RDB dumps must hold their starting state
+//! too.
 
 use crate::runner::{NOW, empty, replay, run_args};
 use kevy_engine::digest::Digest;
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 
 type State = BTreeMap<(u32, Vec<u8>), (Vec<u8>, Option<UnixMillis>)>;
 
-/// Every key with what `DUMP` says, of sets and hashes the elements in order, and its deadline.
+/// Every key with its `DUMP` payload and deadline. The payload bytes of sets and hashes are sorted,
+/// to ignore element order.
 fn state(keyspace: &Keyspace) -> State {
     let databases = keyspace.databases().into_iter();
     let entries = databases.flat_map(|of| keyspace.entries_of(of).map(move |entry| (of, entry)));
@@ -62,13 +64,13 @@ fn random_request(rng: &mut Rng) -> RequestBuffer {
     RequestBuffer::from_slices(words.iter().map(|word| word.as_bytes()))
 }
 
-/// Runs a request in one of `databases`; now and then one that concerns two, or all keys of one.
+/// Runs a random request in a random database. Some requests involve two databases, or flush one.
 fn change(keyspace: &mut Keyspace, effects: &mut Effects, databases: u64, rng: &mut Rng) {
     keyspace.select(rng.below(databases) as u32);
     let [one, other] = [0; 2].map(|_| rng.below(databases).to_string());
     let key = format!("l{}", rng.below(60));
     let words = match rng.below(100) {
-        // A flush of the last database with keys gives the snapshot up.
+        // Never flush the last non-empty database, since that would cancel the snapshot.
         0 if keyspace.databases().len() > 1 => vec!["FLUSHDB"],
         1 | 2 => vec!["SWAPDB", &one, &other],
         3..10 => vec!["MOVE", &key, &one],
@@ -97,7 +99,8 @@ fn a_snapshot_plus_later_effects_gives_the_current_state() {
         for _ in 0..rng.below(400) {
             change(&mut keyspace, &mut Effects::off(), databases, &mut rng);
         }
-        // Large tables are walked by segment, and steps end within one if the values are long.
+        // Some seeds use a large table, which snapshots scan a segment at a time. Long values make
+        // steps end in the middle of a segment.
         let is_large = seed % 100 < 3;
         for number in 0..if is_large { 5000 } else { 0 } {
             let (key, value) = (format!("many{number}"), vec![b'v'; seed as usize * 2]);
@@ -252,7 +255,7 @@ fn concurrent_dumps_keep_their_points_in_time_despite_snapshots_and_flushes() {
 }
 
 #[test]
-fn a_dump_takes_few_large_values_per_step_and_fails_if_too_many_change() {
+fn a_dump_step_is_bounded_and_the_dump_fails_if_writes_overflow_its_buffer() {
     let (mut keyspace, value) = (Keyspace::new(1), vec![b'v'; 100_000]);
     let set_all = |keyspace: &mut Keyspace, count: u8| {
         for key in 0..count {
@@ -264,7 +267,8 @@ fn a_dump_takes_few_large_values_per_step_and_fails_if_too_many_change() {
     let expected = keys_of(&exported(&keyspace));
     let reader = DumpReader::new(FileVersion::Redis7_0, NOW.unix, 50_000);
     keyspace.begin_dump(&reader);
-    // One record may be larger than the limit.
+    // Overwriting one key must not fail the dump, since the buffer limit excludes the largest
+    // record.
     set_all(&mut keyspace, 1);
     let (mut writer, mut file, mut progress) = (
         FileWriter::new(FileVersion::Redis7_0),

@@ -1,4 +1,5 @@
-//! Large values are written to snapshots in pieces, renamed by name, and left to the host to free.
+//! Tests of large values: incremental snapshots, renames logged without the value, and lazy
+//! freeing.
 
 mod compaction;
 mod dumps;
@@ -18,7 +19,7 @@ const LATER: Now = Now {
     unix: UnixMillis(1_900_000_000_000),
     ..NOW
 };
-/// Each is also the key of a value of its type.
+/// The type names. The tests also use each as the key of a value of that type.
 const TYPES: [&str; 6] = ["list", "hash", "set", "zset", "stream", "string"];
 const COLLECTIONS: &[&str] = TYPES.split_last().unwrap().1;
 
@@ -69,7 +70,7 @@ fn fill(keyspace: &mut Keyspace, kind: &str, key: &str, elements: u64) {
     }
 }
 
-/// Any change of a collection that had `elements`. It may fail.
+/// A random write to a value that started with `elements` elements. The request may fail.
 fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
     let (number, few) = (rng.below(elements * 5 / 4), 1 + rng.below(40));
     let element = element(number);
@@ -118,7 +119,7 @@ fn change(kind: &str, key: &str, elements: u64, rng: &mut Rng) -> String {
     }
 }
 
-/// Something that happens to a whole value, or to most of it.
+/// A random request that affects all or most of a value, such as `DEL`, `RENAME` or `LTRIM`.
 fn upheaval(key: &str, other: &str, rng: &mut Rng) -> String {
     match rng.below(11) {
         0 => format!("DEL {key}"),
@@ -178,7 +179,7 @@ fn a_snapshot_holds_large_values_as_they_were_while_they_change() {
                 run_into(keyspace, effects, &line);
             }
         };
-        // An abandoned snapshot leaves nothing behind.
+        // Start a snapshot that the next one cancels, to check that it leaves no stale state.
         keyspace.begin_snapshot();
         keyspace.advance_snapshot(5, &mut Effects::on());
         (0..20).for_each(|_| disturb(&mut keyspace, &mut Effects::off()));
@@ -225,7 +226,7 @@ fn a_step_of_a_snapshot_is_short_whatever_happens_to_a_large_value() {
 }
 
 #[test]
-fn a_step_of_a_snapshot_takes_few_long_strings() {
+fn long_strings_are_split_across_snapshot_steps() {
     let mut keyspace = Keyspace::new(1);
     for key in 0..20 {
         run(&mut keyspace, &format!("SET {key} {}", "s".repeat(200_000)));
@@ -240,7 +241,7 @@ fn a_step_of_a_snapshot_takes_few_long_strings() {
 }
 
 #[test]
-fn effects_are_replayed_under_a_lower_limit_on_strings() {
+fn replay_ignores_a_lowered_maximum_string_length() {
     for line in [
         "SETBIT k 16000 1",
         "SETRANGE k 2000 x",
@@ -263,7 +264,7 @@ fn garbage_values(keyspace: &mut Keyspace) -> usize {
 }
 
 #[test]
-fn removed_large_collections_are_handed_to_the_host_to_free() {
+fn removed_large_collections_are_queued_for_lazy_freeing() {
     let removals: [fn(&mut Keyspace); 9] = [
         |keyspace| _ = run(keyspace, "DEL big"),
         |keyspace| _ = run(keyspace, "UNLINK big"),
@@ -289,7 +290,7 @@ fn removed_large_collections_are_handed_to_the_host_to_free() {
 }
 
 #[test]
-fn a_flush_hands_all_keys_to_the_host_to_free_if_it_asks_for_that() {
+fn a_flush_queues_all_keys_for_lazy_freeing_only_if_that_is_enabled() {
     for (is_wanted, values) in [(true, TYPES.len()), (false, 0)] {
         let mut keyspace = keyspace_of_every_type(1, 100);
         keyspace.want_garbage(is_wanted);
@@ -300,7 +301,7 @@ fn a_flush_hands_all_keys_to_the_host_to_free_if_it_asks_for_that() {
 }
 
 #[test]
-fn garbage_that_the_host_does_not_collect_is_bounded() {
+fn the_lazy_free_queue_is_bounded_when_it_is_not_drained() {
     let mut keyspace = Keyspace::new(1);
     keyspace.want_garbage(true);
     let push = format!("RPUSH big {}", "x".repeat(7 << 20));
@@ -332,7 +333,7 @@ fn compaction_moves_small_entries_and_changes_none() {
 }
 
 #[test]
-fn compaction_moves_only_what_is_selected_and_a_megabyte_in_a_step() {
+fn compaction_moves_only_selected_entries_and_about_a_megabyte_per_step() {
     let mut keyspace = Keyspace::new(1);
     let value = "v".repeat(100_000);
     for key in 0..30 {

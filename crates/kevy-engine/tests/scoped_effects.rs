@@ -1,4 +1,5 @@
-//! A scoped effect does what the same flush or swap does key by key.
+//! Checks that a flush or swap restricted by key prefixes has the same result whether it is logged
+//! as one `SCOPED` effect or key by key.
 
 use crate::runner::{NOW, empty, replay, run_args};
 use bytes::BytesMut;
@@ -27,7 +28,7 @@ fn run(keyspace: &mut Keyspace, line: &str) -> Effects {
     effects
 }
 
-/// `foreign` has a bit for each of the prefixes.
+/// A keyspace in which another node owns `PREFIXES[i]` if bit `i` of `foreign` is set.
 fn member(foreign: u64) -> Keyspace {
     let mut keyspace = Keyspace::new(1);
     keyspace.set_database_count(3);
@@ -62,7 +63,7 @@ fn save(keyspace: &mut Keyspace, saved: &mut Keyspace) -> bool {
 }
 
 #[test]
-fn scoped_effects_give_the_same_results_as_effects_for_each_key() {
+fn a_flush_or_swap_by_prefix_matches_the_same_change_logged_key_by_key() {
     for seed in 0..300 {
         let mut rng = Rng::from_seed(seed);
         let foreign = rng.below(16);
@@ -106,7 +107,7 @@ fn scoped_effects_give_the_same_results_as_effects_for_each_key() {
 }
 
 #[test]
-fn only_the_stagings_of_selected_keys_end_and_they_leave_nothing_in_the_log() {
+fn a_flush_or_swap_cancels_only_staged_renames_of_local_keys_and_leaves_no_temporary_key() {
     for (line, foreign) in REQUESTS.into_iter().flat_map(|line| [(line, 0), (line, 1)]) {
         let (mut keyspace, mut log, mut effects) = (member(foreign), empty(), Effects::on());
         keyspace.set_large_value_bytes(16);
@@ -127,7 +128,7 @@ fn only_the_stagings_of_selected_keys_end_and_they_leave_nothing_in_the_log() {
 }
 
 #[test]
-fn a_scoped_effect_is_no_command_and_a_malformed_one_fails() {
+fn scoped_is_not_a_client_command_and_rejects_malformed_arguments() {
     assert!(
         CommandIndex::default()
             .find(request("SCOPED + FLUSHALL").args())

@@ -43,7 +43,8 @@ fn every_test_script_gives_its_expected_replies() {
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
-/// A command is added with its script; where RESP3 gives its replies another shape, the script shows one.
+/// Every command needs a test script, which must include a RESP3 request if its RESP3 replies
+/// differ.
 #[test]
 fn every_command_has_a_script_that_shows_its_replies() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
@@ -145,7 +146,7 @@ impl<'a> Script<'a> {
         }
     }
 
-    /// The next line that says something, and its number.
+    /// The next line that is neither blank nor a comment, with its line number.
     fn next_line(&mut self) -> Option<(usize, &'a str)> {
         self.lines
             .by_ref()
@@ -209,7 +210,7 @@ fn sorted(array: &str) -> Vec<&str> {
     items
 }
 
-/// One shard's data, and what a host would bring.
+/// One shard's keyspace, with the effects buffer and clock that a server would supply.
 struct Engine {
     keyspace: Keyspace,
     effects: Effects,
@@ -357,7 +358,8 @@ impl Engine {
     }
 }
 
-/// An effect concerns one key, or all, and its row says so: that is how its owner is found.
+/// Checks that the command metadata finds exactly one key in an effect, or none in a flush. Effects
+/// are routed to shards by that key.
 fn check_keys(effect: Args<'_>) -> Result<(), String> {
     let request = || readable::request(effect.iter());
     let row = find(effect).map_err(|error| format!("{}: {error:?}", request()))?;
@@ -373,7 +375,7 @@ fn check_keys(effect: Args<'_>) -> Result<(), String> {
     }
 }
 
-/// The command that `args` name, with the errors a session gives.
+/// Looks up the command in `args`, with the server's errors for an unknown name or wrong arity.
 fn find(args: Args<'_>) -> Result<&'static Command, ErrorReply> {
     let mut rows = kevy_engine::commands::families().flatten();
     let command = rows

@@ -14,7 +14,8 @@ type Pairs = Vec<Vec<u8>>;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Milliseconds and sequence numbers after the last id, and the pairs.
+    /// Appends an entry: the increments of the last id's milliseconds and sequence number, and the
+    /// field-value pairs.
     Append(u64, u64, Pairs),
     Delete(prop::sample::Index),
     KeepNewest(u64, bool, u64),
@@ -174,7 +175,8 @@ fn owned(entry: kevy_engine::value::stream::Entry<'_>) -> (StreamId, Pairs) {
     (entry.id, pairs)
 }
 
-/// Commands over few keys, groups, consumers and ids, so that they meet.
+/// Random stream commands over only a few keys, groups, consumers and ids, so that they often
+/// interact.
 fn command() -> impl Strategy<Value = String> {
     let references = || prop::sample::select(&["KEEPREF", "DELREF", "ACKED"][..]);
     let key = || prop_oneof![3 => Just("s"), 1 => Just("t")];
@@ -349,7 +351,7 @@ fn deleting_all_entries_frees_the_memory_of_a_stream() {
 }
 
 #[test]
-fn states_that_clients_are_refused_now_are_still_replayed_and_rebuilt() {
+fn replay_and_rebuild_accept_stream_counters_that_clients_may_not_set() {
     let mut effects = Effects::on();
     for line in [
         "XADD s 7-0 f v",

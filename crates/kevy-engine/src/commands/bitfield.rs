@@ -115,7 +115,7 @@ fn written_end(steps: &[Step]) -> Option<usize> {
         .max()
 }
 
-/// Takes one step and replies; says whether it changed the string.
+/// Executes one `BITFIELD` operation and writes its reply. Returns whether it changed the string.
 fn apply(step: Step, string: &mut StringMut<'_>, reply: &mut Encoder<'_>) -> bool {
     let field = step.field;
     let old = field.read(string.bytes());

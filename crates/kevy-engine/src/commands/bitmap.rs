@@ -1,4 +1,4 @@
-//! Strings as rows of bits.
+//! Bitmap commands: `SETBIT GETBIT BITCOUNT BITPOS BITOP`.
 
 mod bits;
 
@@ -80,8 +80,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::Store),
 ];
 
-/// The offset of a bit that `text` says; the unit is `unit_bits` bits after a `#`. It
-/// must lie within a string of `longest_bytes`.
+/// Parses a bit offset. With a `#` prefix, the number is multiplied by `unit_bits`. The offset must
+/// fit in a string of `longest_bytes`.
 pub(super) fn bit_offset(
     text: &[u8],
     unit_bits: Option<u32>,
@@ -137,7 +137,8 @@ fn setbit(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         ctx.effects.emit(&effect);
         ctx.keyspace.note_event(EventClasses::STRING, "setbit", key);
     } else {
-        // A change of only the encoding notifies no watcher.
+        // Only the encoding changed, so log the command without notifying clients that `WATCH` the
+        // key.
         ctx.effects.emit_unnoticed(&effect);
     }
     Ok(())
@@ -151,7 +152,7 @@ fn getbit(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// How many bits one step of a range has: 1 after `BIT`, 8 after `BYTE` or nothing.
+/// Parses the unit of a range, in bits: 1 for `BIT`, and 8 for `BYTE` or by default.
 fn parse_unit(unit: Option<&[u8]>) -> Result<usize, ErrorReply> {
     match unit {
         None => Ok(8),
@@ -303,7 +304,8 @@ fn in_exactly_one(ctx: &mut Context<'_>, keys: Args<'_>) -> Result<Vec<u8>, Erro
     Ok(once)
 }
 
-/// Sets `key` to a raw string, or removes it if there is nothing to hold, and tells the log.
+/// Stores the result of `BITOP` at `key` as a raw string, or deletes the key if the result is
+/// empty. Emits the effects.
 fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8], from: Derivation<'_>) {
     let mut access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     if value.is_empty() {
@@ -324,7 +326,8 @@ fn store(ctx: &mut Context<'_>, key: &[u8], value: &[u8], from: Derivation<'_>) 
     if Encoding::of_string(value) == Encoding::Raw {
         ctx.effects.emit(&[b"SET", key, value]);
     } else {
-        // `SET` alone would make the short string compact again.
+        // `SET` alone would encode a short string as `embstr` or `int`. `APPEND` preserves the
+        // `raw` encoding.
         ctx.effects.emit(&[b"SET", key, b""]);
         ctx.effects.labelled(key, "", |effects| {
             effects.emit(&[b"APPEND", key, value]);

@@ -26,9 +26,10 @@ pub(super) const DESTINATION_AND_COUNTED: Keys = Keys::Counted {
     extra_first: 1,
 };
 
-/// The base of a row of `group`: one key at argument 1, run where that key is, no subcommands.
+/// The default metadata for a command of `group`: one key at argument 1, execution on that key's
+/// shard, and no subcommands.
 ///
-/// The other columns are blank, and every row fills them in.
+/// The other fields are placeholders that each command overrides.
 pub(super) const fn in_group(group: &'static str) -> CommandSpec {
     Spec {
         group,
@@ -53,7 +54,7 @@ mod tests {
     use crate::commands::families;
 
     #[test]
-    fn no_row_leaves_a_column_blank() {
+    fn every_command_has_complete_metadata() {
         let commands = families().flatten();
         for row in commands.flat_map(|row| row.subcommands.iter().chain([row])) {
             let texts = [row.name, row.since, row.complexity, row.summary];

@@ -1,4 +1,4 @@
-//! `DUMP` and `RESTORE`: keys that travel to and from Redis.
+//! `DUMP` and `RESTORE`, with payloads that are compatible with Redis.
 
 use super::columns::in_group;
 use super::is_option;

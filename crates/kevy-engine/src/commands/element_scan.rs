@@ -9,7 +9,8 @@ use kevy_proto::resp::{Args, Encoder, ErrorReply};
 pub(super) const NOVALUES_ELSEWHERE: ErrorReply =
     ErrorReply::text("ERR NOVALUES option can only be used in HSCAN");
 
-/// The cursor at argument 2: to be read before the key is looked up.
+/// Parses the cursor at argument 2. Call this before looking up the key, so that an invalid cursor
+/// is reported first.
 ///
 /// # Errors
 /// If it is no number.
@@ -23,7 +24,7 @@ pub(super) fn reply_missing(reply: &mut Encoder<'_>) {
     reply.array(0);
 }
 
-/// The first element of the reply, where to go on; an array follows.
+/// Begins a scan reply with the next cursor. The caller must append the array of elements.
 pub(super) fn reply_head(reply: &mut Encoder<'_>, next: Option<u64>) {
     reply.array(2);
     reply.bulk_integer(next.unwrap_or(0) as i64);
@@ -72,7 +73,7 @@ impl<'a> ElementScan<'a> {
         Ok(options)
     }
 
-    /// Whether the client wants the element of this name.
+    /// Whether `name` passes the `MATCH` filter.
     pub(super) fn accepts(&self, name: &[u8]) -> bool {
         // `*` alone matches the empty name too, as in Redis.
         self.pattern == b"*" || glob::matches(self.pattern, name)

@@ -1,6 +1,6 @@
 //! Key expiry: the `EXPIRE` and `TTL` commands and `PERSIST`.
 //!
-//! Whatever a client says, an expiry is stored and logged as an absolute Unix time in milliseconds.
+//! An expiry is always stored and logged as an absolute Unix time in milliseconds.
 
 use super::columns::in_group;
 use crate::keyspace::{ExpiryMode, HIDDEN_AT, KeyAccess};
@@ -122,7 +122,7 @@ const fn read_row(
     }
 }
 
-/// How a command gives or shows a time.
+/// The format of a time in an argument or reply: seconds or milliseconds, relative or absolute.
 #[derive(Clone, Copy)]
 pub(super) struct Given {
     pub(super) in_seconds: bool,
@@ -172,7 +172,8 @@ fn expire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Erro
         .to_unix(number, cx.now.unix)
         .ok_or_else(|| ErrorReply::InvalidExpire(name_of(args)))?;
     let key = args.at(1);
-    // Applied from a log or a primary, a deadline that has passed meanwhile is kept: its `DEL` follows.
+    // During replay or replication, store a deadline even if it has passed. The key's `DEL` follows
+    // in the log.
     let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
     let mut access = cx.keyspace.lookup_for_write(key, cx.now, cx.effects);
     let changes = condition.allows(&access, deadline);
@@ -199,7 +200,7 @@ pub(super) fn name_of(args: Args<'_>) -> String {
 pub(super) struct Condition {
     /// Whether there must (`XX`) or must not (`NX`) be an expiry already.
     has_expiry: Option<bool>,
-    /// How the new one must compare to the old one (`GT`, `LT`).
+    /// How the new deadline must compare to the current one (`GT`, `LT`).
     order: Option<Ordering>,
 }
 
@@ -230,7 +231,7 @@ impl Condition {
         Ok(Self { has_expiry, order })
     }
 
-    /// The condition of options that are known to fit together.
+    /// Builds the condition from options that have already been validated.
     pub(super) fn of(options: &[&[u8]]) -> Self {
         let has = |name| options.iter().any(|option| is(option, name));
         let order = [("gt", Ordering::Greater), ("lt", Ordering::Less)];
@@ -278,7 +279,8 @@ fn persist(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// A transferred value that gets its own deadline back causes no event.
+/// Sets the deadline and queues `event`. There is no event if the old deadline only hid a large
+/// value while it was replicated in pieces.
 fn change_deadline(access: &mut KeyAccess<'_>, deadline: Option<UnixMillis>, event: &'static str) {
     let was_hidden = access.expiry() == Some(HIDDEN_AT);
     access.set_expiry(deadline);

@@ -243,8 +243,8 @@ fn move_key(cx: &mut Context<'_>, from: &[u8], to: &[u8]) {
         .note_event(EventClasses::GENERIC, "rename_to", to);
 }
 
-/// Puts a copy in the place of what its key held in the selected database, expired or not. `request` is the `COPY` and its database,
-/// if that is logged in place of the value.
+/// Stores the result of `COPY` in the selected database, replacing any existing value. `request`
+/// holds the source database and the command if that is logged instead of the value.
 fn place(cx: &mut Context<'_>, entry: Detached, request: Option<(u32, Derivation<'_>)>) {
     let (key, database) = (entry.key(), cx.keyspace.database());
     // Remove an expired destination first, so that its expiry is logged and counted.
@@ -254,7 +254,8 @@ fn place(cx: &mut Context<'_>, entry: Detached, request: Option<(u32, Derivation
             None => entry.emit_effects(effects),
             Some((source, request)) if source == database => request.emit(key, effects),
             Some((source, request)) => {
-                // Readers find the changed key in this effect, since the request runs in another database.
+                // The `COPY` is logged in the source database, so emit a `DEL` that marks the key
+                // as changed in the destination database.
                 effects.emit(&[b"DEL", key]);
                 effects.in_database(source, |effects| {
                     effects.unnoticed(|effects| request.emit(key, effects));
@@ -344,12 +345,13 @@ fn copy(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The database that a `COPY` names for its second key, if it names one.
+/// The destination database in the `DB` option of a `COPY`, if any.
 pub fn copy_database(args: Args<'_>) -> Option<u32> {
     copy_options(args, MAX_DATABASES).ok()?.1
 }
 
-/// Reads `[DB index] [REPLACE]`: whether to replace, and which of `count` databases.
+/// Parses `[DB index] [REPLACE]`. Returns whether to replace, and the index, which must be below
+/// `count`.
 fn copy_options(args: Args<'_>, count: u32) -> Result<(bool, Option<u32>), ErrorReply> {
     let (mut replace, mut database) = (false, None);
     let mut at = 3;

@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 const UNKNOWN_UNIT: ErrorReply =
     ErrorReply::text("ERR unsupported unit provided. please use M, KM, FT, MI");
 
-/// Metres of a unit of length.
+/// Parses a unit of length, and returns its size in metres.
 fn unit(text: &[u8]) -> Result<f64, ErrorReply> {
     const UNITS: [(&[u8], f64); 4] = [
         (b"m", 1.0),

@@ -1,7 +1,8 @@
-//! Hashes: their rows, and what their functions share.
+//! The metadata and shared helpers of the hash commands.
 //!
-//! Every function sees a hash at one time ([`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)): fields that have
-//! expired by then do not exist for it. A function that changes a hash removes some of those first, with their own effect.
+//! Each command evaluates field expiry at a single time
+//! ([`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)), and treats expired fields as
+//! missing. A write first removes some expired fields, and logs that as a separate `HDEL`.
 
 mod change;
 pub(super) mod expiring;
@@ -16,8 +17,8 @@ use alloc::vec::Vec;
 use kevy_proto::command::{Flags, Kind, Tip};
 use kevy_proto::resp::ErrorReply;
 
-/// The most expired fields that a change of a hash removes first: enough to keep up with what expires, few enough that
-/// nobody waits for it.
+/// The maximum number of expired fields that a write removes first: enough to keep up with expiry,
+/// without adding noticeable latency.
 const LAZY_REMOVALS: usize = 64;
 
 /// The flags of commands that change named fields.
@@ -99,8 +100,8 @@ fn edit_or_create<R>(
     mut change: impl FnOnce(&mut Hash, i64, &EncodingLimits) -> R,
 ) -> Result<R, ErrorReply> {
     let now_ms = cx.keyspace.fields_now_ms(cx.now);
-    // A hash whose last field has expired goes with its deadline, as it does for whoever applies the `HDEL`. The second round
-    // creates a new one.
+    // If lazy expiry empties the hash, delete the key and its TTL, as replaying the `HDEL` would.
+    // The second iteration then creates a new hash.
     loop {
         let mut expired = None;
         let attempt = |hash: &mut Hash, limits: &EncodingLimits| {

@@ -152,7 +152,7 @@ fn add_sparse(
     Ok(changed)
 }
 
-/// Keeps `bytes` as Redis does: a raw string, its expiry as it was.
+/// Stores `bytes` as a raw string and keeps the key's expiry, as Redis does.
 fn store(access: &mut KeyAccess<'_>, bytes: &[u8]) {
     access.set_encoded(bytes, keyspace::Encoding::Raw, Expiry::Keep);
 }
@@ -188,7 +188,7 @@ fn count_one(cx: &mut Context<'_>, key: &[u8]) -> Result<i64, ErrorReply> {
     Ok(count)
 }
 
-/// What several keys hold together.
+/// The merged registers of several `HyperLogLog` keys.
 struct Union {
     registers: Vec<u8>,
     /// Whether any of them is dense.
@@ -249,7 +249,8 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
         inputs: args.skip(1),
         reads: Reads::All,
     };
-    // Without a dense input, the form of the result depends on `hll-sparse-max-bytes`.
+    // Log the command itself only if an input is dense. Otherwise the result's encoding depends on
+    // `hll-sparse-max-bytes`, which may differ on replay.
     if !cx
         .keyspace
         .emit_derived((key, bytes.len()), union.dense.then_some(from), cx.effects)
@@ -261,7 +262,7 @@ fn pfmerge(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Emits the whole value: the keys it was made of may be elsewhere.
+/// Emits the whole value of `key`, so that a replay does not need the source keys.
 fn emit_value(cx: &mut Context<'_>, key: &[u8]) {
     if let Some(copy) = cx.keyspace.copy_as(key, key) {
         copy.emit_effects(cx.effects);
@@ -271,7 +272,8 @@ fn emit_value(cx: &mut Context<'_>, key: &[u8]) {
 /// `PFSELFTEST`: checks the error of the estimate in both encodings.
 fn pfselftest(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     const ELEMENTS: u32 = 20_000;
-    /// The standard error of 16384 registers is 0.81 %; this is five times as much.
+    /// The tolerated error is one part in this many, about five times the standard error of 0.81 %
+    /// for 16384 registers.
     const TOLERATED: i64 = 25;
     let mut sparse = hyperloglog::empty();
     let mut dense = hyperloglog::empty();
@@ -338,8 +340,8 @@ fn reply_registers(cx: &mut Context<'_>, bytes: &[u8]) -> Result<(), ErrorReply>
     Ok(())
 }
 
-/// The runs of a sparse `HyperLogLog` in Redis's words: `z:` zeros, `Z:` many zeros, `v:value,`
-/// values.
+/// Formats sparse registers as `PFDEBUG DECODE` does: `z:len` for zeros, `Z:len` for a long run of
+/// zeros, and `v:value,len`.
 fn decoded(bytes: &[u8]) -> String {
     let mut text = String::new();
     for (count, length, long) in hyperloglog::sparse_runs(bytes) {

@@ -1,4 +1,4 @@
-//! Finds the engine's row of a command by its name.
+//! Looks up the engine's commands by name.
 
 use super::families;
 use crate::Command;
@@ -21,7 +21,7 @@ impl Default for CommandIndex {
 }
 
 impl CommandIndex {
-    /// The row that `args` name, whose arity they suit.
+    /// Finds the command or subcommand that `args` name, and checks its arity.
     ///
     /// # Errors
     /// Unknown command or subcommand, wrong number of arguments, worded as Redis does.
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_in_any_case_with_the_servers_errors() {
+    fn lookup_ignores_case_and_reports_unknown_commands_and_wrong_arity() {
         assert_eq!(found(&["GeT", "k"]), Ok("get"));
         assert_eq!(found(&["xgroup", "CREATE", "s", "g", "0"]), Ok("create"));
         assert_eq!(

@@ -1,5 +1,5 @@
-//! What operators and tests look at in a key: `MEMORY USAGE`, and the parts of `DEBUG` that name a key. The rest of these two
-//! containers is the node's.
+//! `MEMORY USAGE`, and the `DEBUG` subcommands that inspect keys. `kevy-node` implements the other
+//! subcommands of both.
 
 use super::columns::{KEY_OF_SUBCOMMAND, in_group};
 use crate::digest::Digest;
@@ -123,7 +123,8 @@ fn no_subcommand(_: &mut Context<'_>, _: Args<'_>) -> Result<(), ErrorReply> {
     Err(ErrorReply::Syntax)
 }
 
-/// `MEMORY USAGE key [SAMPLES count]`. Nothing is sampled: each value knows what it takes.
+/// `MEMORY USAGE key [SAMPLES count]`. The count is validated but unused, because every value
+/// tracks its own size.
 fn usage(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let mut at = 3;
     while let Some(option) = args.get(at) {
@@ -227,7 +228,7 @@ fn digest(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// A digest for each key: of what it holds, not of its name.
+/// `DEBUG DIGEST-VALUE`: a digest of each key's value, independent of the key's name.
 fn digest_value(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     cx.reply.array(args.len() - 2);
     for key in args.iter().skip(2) {

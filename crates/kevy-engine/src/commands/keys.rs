@@ -125,7 +125,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     .with(Flags::DANGEROUS),
 ];
 
-/// Applies a [`Scoped`] effect. It belongs to no family, so no client can name it.
+/// The internal command that replays a flush or swap restricted by key prefixes ([`Scoped`]). It is
+/// not in the command table, so clients cannot call it.
 #[doc(hidden)]
 pub const SCOPED_EFFECT: &crate::Command = &CommandSpec {
     name: "scoped",
@@ -184,7 +185,7 @@ fn reply_names(
     expired
 }
 
-/// Which entries a client wants.
+/// The pattern and type filters of `KEYS` and `SCAN`.
 struct Filter<'a> {
     pattern: &'a [u8],
     type_name: Option<&'a [u8]>,
@@ -225,12 +226,12 @@ fn scan_options(args: Args<'_>) -> Result<(Filter<'_>, usize), ErrorReply> {
     Ok((filter, count))
 }
 
-/// How many entries the step that this `SCAN` asks for looks at; `None` if the command refuses its options.
+/// The `COUNT` of a `SCAN` request, or its default. Returns `None` if the options are invalid.
 pub fn scan_count(args: Args<'_>) -> Option<usize> {
     scan_options(args).ok().map(|(_, count)| count)
 }
 
-/// A cursor: a number that is not negative, perhaps behind spaces and a sign.
+/// Parses a cursor: a non-negative number, optionally preceded by spaces and a sign.
 pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
     let text = core::str::from_utf8(text.trim_ascii_start()).ok()?;
     u64::try_from(text.parse::<i128>().ok()?).ok()
@@ -242,7 +243,8 @@ fn randomkey(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
             break;
         };
         let (key, is_hidden) = (entry.key().to_vec(), entry.deadline() == Some(HIDDEN_AT));
-        // A replica may hold nothing but expired keys, which it must not remove: then one of these is the answer.
+        // A replica cannot delete expired keys and may hold no others, so the last attempt may
+        // return an expired key.
         let last_resort = tries_left == 0 && cx.keyspace.expiry_mode() == ExpiryMode::Hide;
         if cx.keyspace.is_alive(&key, cx.now, cx.effects) || (last_resort && !is_hidden) {
             cx.reply.bulk(&key);
@@ -258,7 +260,8 @@ fn dbsize(cx: &mut Context<'_>, _args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// `[ASYNC|SYNC]` says when memory is given back; here both leave that to the keyspace's host.
+/// Validates `[ASYNC|SYNC]`. The two behave alike, since the keyspace's owner decides when memory
+/// is freed.
 fn check_flush_option(args: Args<'_>) -> Result<(), ErrorReply> {
     let known = args.len() == 2 && (is_option(args, 1, "async") || is_option(args, 1, "sync"));
     if args.len() > 1 && !known {

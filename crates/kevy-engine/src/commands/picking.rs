@@ -4,7 +4,7 @@ use super::is_option;
 use crate::number::{integer, parse_i64};
 use kevy_proto::resp::{Args, ErrorReply};
 
-/// More draws than a reply can hold.
+/// The error for requesting more random elements than a reply can hold.
 pub(super) const TOO_MANY_DRAWS: ErrorReply = ErrorReply::text("ERR value is out of range");
 
 /// The arguments of `LMPOP`, `ZMPOP` and their blocking variants: `numkeys key [key ...] end [COUNT count]`.
@@ -73,7 +73,7 @@ pub(super) fn pop_count(text: &[u8]) -> Result<usize, ErrorReply> {
     ))
 }
 
-/// How many different elements to draw or, if negative, how many that may repeat.
+/// Parses the count of a command like `SRANDMEMBER`. A negative count allows repeated elements.
 pub(super) fn draw_count(text: &[u8]) -> Result<i64, ErrorReply> {
     match integer(text)? {
         i64::MIN => Err(ErrorReply::text(
@@ -83,7 +83,8 @@ pub(super) fn draw_count(text: &[u8]) -> Result<i64, ErrorReply> {
     }
 }
 
-/// Reads `count [option]` from argument 2 on, where `option` asks for pairs: the count, and whether it is given.
+/// Parses `count [option]` from argument 2, where `option` is `WITHVALUES` or `WITHSCORES`. Returns
+/// the count and whether the option is present.
 pub(super) fn draw_options(args: Args<'_>, option: &str) -> Result<(i64, bool), ErrorReply> {
     let count = draw_count(args.at(2))?;
     let in_pairs = args.len() == 4 && is_option(args, 3, option);

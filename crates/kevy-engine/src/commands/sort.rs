@@ -1,8 +1,8 @@
-//! `SORT` and `SORT_RO`: the elements of a list, a set or a sorted set in another order, or what other keys say about them.
+//! `SORT` and `SORT_RO`, for lists, sets and sorted sets.
 //!
-//! Elements are loaded ([`elements`]), ordered by themselves or by what a pattern leads to ([`order`], [`pattern`]), and
-//! replied or stored. Patterns lead to keys of this keyspace; who spreads keys over several brings them together first
-//! ([`reach`]).
+//! Elements are loaded ([`elements`]), sorted by their own values or by a `BY` pattern ([`order`],
+//! [`pattern`]), and returned or stored. Patterns can read only this keyspace, so a sharded caller
+//! must first gather the keys that they refer to ([`reach`]).
 
 mod elements;
 mod order;
@@ -68,7 +68,8 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
     if let Some(destination) = options.destination {
         let mut found = Vec::new();
         answer(cx, chosen, &options.gets, |_, value| found.push(value));
-        // Patterns reach keys that the request does not name.
+        // Only a sort without `BY` or `GET` may be logged as a command, because patterns read keys
+        // that the request does not name.
         let is_plain =
             matches!(options.order, Order::By { pattern: None, .. }) && options.gets.is_empty();
         let from = Derivation {
@@ -79,7 +80,8 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
         store(cx, destination, &found, is_plain.then_some(from));
         return Ok(());
     }
-    // One value at a time, so that the limit on replies bounds the memory.
+    // Write each value to the reply as it is looked up, so that the reply size limit bounds the
+    // memory used.
     cx.reply.array(chosen.len() * options.gets.len().max(1));
     answer(cx, chosen, &options.gets, |cx, value| {
         cx.reply.bulk_or_null(value.as_deref());
@@ -87,7 +89,8 @@ fn sort(cx: &mut Context<'_>, args: Args<'_>, may_store: bool) -> Result<(), Err
     Ok(())
 }
 
-/// Hands out for each element what each of `gets` leads to, or the element itself if there are none.
+/// For each element, calls `take` with the value of each `GET` pattern, or with the element itself
+/// if there are no patterns.
 fn answer(
     cx: &mut Context<'_>,
     elements: Vec<Vec<u8>>,
@@ -105,7 +108,8 @@ fn answer(
     }
 }
 
-/// Makes `destination` a list of the values found, empty strings for those missing; no list if there are none.
+/// Stores the values as a list at `destination`, with empty strings for missing values. An empty
+/// result deletes the key.
 fn store(
     cx: &mut Context<'_>,
     destination: &[u8],
@@ -146,7 +150,7 @@ fn store(
 /// In which order elements come.
 #[derive(Clone, Copy)]
 enum Order<'a> {
-    /// As the collection has them (`BY` without `*`).
+    /// No sorting: keep the collection's own order (`BY` without `*`).
     AsTheyAre,
     /// Sort by the elements themselves, or by the values that `pattern` looks up.
     By {
@@ -215,7 +219,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// The part of `length` ordered elements that is wanted.
+    /// The range that `LIMIT` selects from `length` sorted elements.
     fn range(&self, length: usize) -> Range<usize> {
         let start = usize::try_from(self.offset).unwrap_or(0).min(length);
         let end = match usize::try_from(self.count) {

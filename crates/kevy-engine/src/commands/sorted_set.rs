@@ -19,8 +19,9 @@ use crate::value::{Collection, SortedSet};
 use crate::{Context, EventClasses};
 use kevy_proto::resp::{Encoder, RespVersion};
 
-/// Makes `key` hold `set` and nothing else, tells the log, notes `event`, and gives the number of members; an empty set
-/// removes the key. The log may get the request that the set comes `from` in its place.
+/// Replaces `key` with `set`, or deletes it if `set` is empty. Emits the effects, queues `event`,
+/// and returns the number of members. If `from` is given, that request may be logged instead of the
+/// members.
 pub(super) fn store(
     cx: &mut Context<'_>,
     key: &[u8],

@@ -1,6 +1,6 @@
-//! Streams: added to and shortened ([`write`], [`delete`]), read by range ([`range`]) and in turn ([`read`]), shared by consumer
-//! groups ([`group`]), whose entries pend ([`pending`]) until they are acknowledged or change hands ([`claim`]), and
-//! looked into ([`info`]).
+//! Stream commands: adding and removing entries ([`write`], [`delete`]), reading ([`range`],
+//! [`read`]), consumer groups ([`group`]), pending entries ([`pending`], [`claim`]) and
+//! introspection ([`info`]).
 
 pub(super) mod claim;
 pub(super) mod delete;
@@ -65,30 +65,30 @@ fn reply_range(
     }
 }
 
-/// A group of a stream, as its effects name it.
+/// Identifies a consumer group by its stream's key and its name.
 #[derive(Clone, Copy, Debug)]
 struct GroupName<'a> {
     key: &'a [u8],
     name: &'a [u8],
 }
 
-/// What a command made of a group, to be told to the log.
+/// The changes that a command made to a consumer group, to be emitted as effects.
 #[derive(Debug, Default)]
 struct GroupChange {
-    /// Whether the consumer that asked is new.
+    /// Whether the command created the consumer.
     consumer_created: bool,
-    /// What is pending now for the consumer that asked.
+    /// The entries that were delivered to or claimed by the consumer.
     claimed: Vec<(StreamId, Pending)>,
-    /// What is no longer pending.
+    /// The ids that were removed from the pending list.
     released: Vec<StreamId>,
-    /// Whether the group advanced.
+    /// Whether the group's last delivered id increased.
     advanced: bool,
     last_id: StreamId,
     entries_read: Option<i64>,
 }
 
 impl GroupChange {
-    /// Notes how far the group has come.
+    /// Records the group's current last id and entries-read counter.
     fn at(mut self, group: &Group) -> Self {
         self.last_id = group.last_id;
         self.entries_read = group.entries_read;
@@ -142,7 +142,7 @@ impl GroupChange {
     }
 }
 
-/// Emits how far a group has come.
+/// Emits an `XGROUP SETID` with the group's last id and entries-read counter.
 fn emit_progress(
     group: GroupName<'_>,
     last_id: StreamId,
@@ -200,7 +200,7 @@ fn limit(count: i64) -> usize {
     }
 }
 
-/// A consumer of a group of the stream at `key` is new.
+/// Queues the `xgroup-createconsumer` event for the stream at `key`.
 fn note_consumer_created(keyspace: &mut Keyspace, key: &[u8]) {
     keyspace.note_event(EventClasses::STREAM, "xgroup-createconsumer", key);
 }

@@ -1,5 +1,5 @@
-//! Strings: read and set whole ([`get`], [`set`]), set or removed by what they hold ([`conditional`]),
-//! changed in place ([`change`]), counted with ([`increment`]).
+//! String commands: reading and writing whole values ([`get`], [`set`]), conditional writes
+//! ([`conditional`]), in-place edits ([`change`]) and counters ([`increment`]).
 
 pub(super) mod change;
 pub(super) mod conditional;
@@ -14,7 +14,7 @@ use core::ops::Range;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
 
-/// Whether a string of `length` bytes may get `more`, where `longest` bytes are allowed.
+/// Checks that a string of `length` bytes can grow by `more` without exceeding `longest`.
 fn check_length(length: usize, more: usize, longest: usize) -> Result<(), ErrorReply> {
     let fits = length
         .checked_add(more)
@@ -35,7 +35,7 @@ fn is_past(deadline: UnixMillis, now: Now, mode: ExpiryMode) -> bool {
     deadline <= now.unix && mode != ExpiryMode::Ignore
 }
 
-/// Tells the log that `key` holds `value` now, until `deadline`.
+/// Emits a `SET` effect, with `PXAT` if there is a deadline.
 fn emit_set(effects: &mut Effects, key: &[u8], value: &[u8], deadline: Option<UnixMillis>) {
     match deadline {
         None => effects.emit(&[b"SET", key, value]),
@@ -46,14 +46,14 @@ fn emit_set(effects: &mut Effects, key: &[u8], value: &[u8], deadline: Option<Un
     }
 }
 
-/// Whether a range counted from the end is the wrong way round. `GETRANGE` and `BITCOUNT` find nothing in it, even if
-/// both ends lie before the first position.
+/// Whether both indexes are negative and `start > end`. `GETRANGE` and `BITCOUNT` treat such a
+/// range as empty, even if clamping would move both ends to position 0.
 pub(super) fn is_backwards(start: i64, end: i64) -> bool {
     start < 0 && end < 0 && start > end
 }
 
-/// The part of `0..length` from `start` to `end`, both included and counted from the end if negative; what lies before
-/// the first position counts as the first position.
+/// Converts the inclusive indexes `start` and `end` to a range within `0..length`. Negative indexes
+/// count from the end, and are clamped to 0.
 pub(super) fn clamped_range(start: i64, end: i64, length: usize) -> Range<usize> {
     let from_end = |index: i64| {
         let index = if index < 0 {

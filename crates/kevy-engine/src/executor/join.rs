@@ -1,4 +1,4 @@
-//! Makes one reply of the replies of several shards.
+//! Merges the replies of several shards into one.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,7 +7,7 @@ use kevy_proto::command::Join;
 use kevy_proto::resp::{Encoder, RespVersion};
 use kevy_proto::rng::Rng;
 
-/// What one store has replied.
+/// One shard's reply.
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) reply: BytesMut,
@@ -15,7 +15,7 @@ pub(super) struct Part {
     pub(super) keys: usize,
 }
 
-/// Appends to `out` what the replies of all stores amount to.
+/// Merges the shards' replies as `how` specifies, and appends the result to `out`.
 pub(super) fn join(
     how: Join,
     parts: &[Part],
@@ -33,7 +33,7 @@ pub(super) fn join(
     }
 }
 
-/// The number that an encoded integer or the header of an encoded aggregate says.
+/// Parses the value of a RESP integer, or the length in the header of a RESP aggregate.
 #[inline]
 pub fn number(reply: &[u8]) -> i64 {
     let line = reply
@@ -48,7 +48,7 @@ pub fn number(reply: &[u8]) -> i64 {
         .unwrap_or_default()
 }
 
-/// The exclusive or of the hexadecimal digits that encoded simple strings say.
+/// Combines RESP simple strings of hexadecimal digits by XOR.
 fn exclusive_or<'a>(replies: impl Iterator<Item = &'a [u8]>) -> String {
     let mut sums: Vec<u32> = Vec::new();
     for reply in replies {
@@ -87,7 +87,7 @@ pub fn body(reply: &[u8]) -> &[u8] {
     &reply[header..]
 }
 
-/// One part, drawn with the number of its shard's keys as its weight.
+/// Picks one shard's reply at random, weighted by the shard's number of keys.
 fn drawn<'a>(parts: &'a [Part], rng: &mut Rng) -> Option<&'a [u8]> {
     let total: u64 = parts.iter().map(|part| part.keys as u64).sum();
     let mut ticket = rng.below(total);

@@ -24,10 +24,10 @@ use kevy_proto::time::Now;
 /// The largest reply buffer that is kept for reuse.
 const KEPT_REPLY_BYTES: usize = 64 * 1024;
 
-/// What a blocking command waits for if it found nothing, or the error that it has replied.
+/// A command's outcome: the keys to wait for if it blocks, or the error that it replied with.
 pub type Ran = Result<Option<Box<Wait>>, ErrorReply>;
 
-/// A command, and what it runs under.
+/// A command with its arguments and execution settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     pub command: &'a Command,
@@ -38,7 +38,7 @@ pub struct Request<'a> {
     pub now: Now,
 }
 
-/// The locked shards of a host, for one request.
+/// Access to the shards that the server or embedded store has locked for one request.
 pub trait Shards {
     fn keyspace(&mut self, id: ShardId) -> &mut Keyspace;
 
@@ -47,7 +47,8 @@ pub trait Shards {
     /// Runs the command with `args` on a shard's own keys, and records its effects.
     fn run_on(&mut self, id: ShardId, args: Args<'_>, out: &mut BytesMut) -> Ran;
 
-    /// Runs the command on the shard of the first key, which has borrowed the others. `keys` are positions in `names`.
+    /// Runs the command on the first key's shard, which temporarily holds the other keys too.
+    /// `keys` are positions in `names`.
     fn run_with_loans(
         &mut self,
         names: Args<'_>,
@@ -83,7 +84,8 @@ pub fn execute(
     }
 }
 
-/// The keys that a `SORT` with patterns uses. Expiry and misses count only when the command runs.
+/// Finds the keys that a `SORT` with `BY` or `GET` patterns will use, without expiring keys or
+/// counting misses.
 pub fn keys_of_sort(source: &mut Keyspace, args: Args<'_>, now: Now) -> RequestBuffer {
     source.unobserved(|keyspace| {
         let (mut reply, mut effects) = (BytesMut::new(), Effects::off());
@@ -135,7 +137,8 @@ fn run_key_by_key(
     ran
 }
 
-/// Runs a command that needs its keys in one keyspace. The shard of the first key borrows the other entries, a pointer each.
+/// Runs a command that needs all its keys in one keyspace. The other entries move temporarily to
+/// the first key's shard, at the cost of one pointer each.
 fn run_together(
     shards: &mut impl Shards,
     request: Request<'_>,
@@ -145,7 +148,7 @@ fn run_together(
 ) -> Ran {
     let host = keys[0].1;
     let foreign = || keys.iter().filter(|(_, id)| *id != host);
-    // Of the two keys of a `COPY`, the second is the borrowed one.
+    // `COPY` borrows its destination key, which the `DB` option may place in another database.
     let other = (request.command.kind() == Kind::Copy).then(|| copy_database(request.args));
     let database = other.flatten().unwrap_or(request.database);
     shards.keyspace(host).select(database);

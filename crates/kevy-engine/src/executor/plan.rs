@@ -33,7 +33,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Plans a command. One without keys runs `here`.
+    /// Finds the shards that a command needs. A command without keys runs on the shard `here`.
     #[inline]
     pub fn locate(
         &mut self,
@@ -106,14 +106,15 @@ impl Plan {
     }
 }
 
-/// Whether the command is a `SORT` that looks at keys which it does not name.
+/// Whether the command is a `SORT` whose `BY` or `GET` patterns read keys that are not among its
+/// arguments.
 #[inline]
 pub fn follows_patterns(command: &Command, args: Args<'_>) -> bool {
     command.kind() == Kind::Sort && sort_follows_patterns(args)
 }
 
-/// Whether every key has its value. If not (`MSET key value key`) the command must see all of its
-/// arguments: it refuses them, which a part of it might not.
+/// Whether every key has its value. A malformed request such as `MSET key value key` must not be
+/// split by shard, because one shard's part could be valid on its own.
 #[inline]
 pub fn is_whole(keys: Keys, args: Args<'_>) -> bool {
     match keys {
@@ -134,7 +135,8 @@ pub fn is_whole(keys: Keys, args: Args<'_>) -> bool {
     }
 }
 
-/// A cursor that names no shard of ours is answered here; the command then says that it is at its end, or invalid.
+/// The shard that a `SCAN` cursor refers to. Any other cursor maps to `here`, where the command
+/// ends the scan or rejects the cursor.
 #[inline]
 pub fn by_cursor(cursor: &[u8], map: SlotMap, here: ShardId) -> ShardId {
     let cursor = core::str::from_utf8(cursor)

@@ -16,7 +16,8 @@ const MAX: u8 = (1 << BITS) - 1;
 /// Bytes of all registers.
 pub(super) const BYTES: usize = REGISTERS * BITS / 8;
 
-/// Raises a register; says whether it held less. `registers` may be too short: then nothing changes.
+/// Raises a register to the observed count, and returns whether it changed. Does nothing if
+/// `registers` is too short.
 pub(super) fn raise(registers: &mut [u8], observation: Observation) -> bool {
     let bit = observation.index * BITS;
     let (byte, shift) = (bit / 8, bit % 8);
@@ -38,7 +39,8 @@ pub(super) fn raise(registers: &mut [u8], observation: Observation) -> bool {
     true
 }
 
-/// Raises `counts`, which has a byte for each register, to `registers`.
+/// Merges the packed `registers` into `counts`, which has one byte per register, keeping the
+/// maximum of each pair.
 ///
 /// Each step is a loop without branches over a block, which the compiler turns into vector instructions.
 pub(super) fn merge_into(counts: &mut [u8], registers: &[u8]) {
@@ -73,7 +75,7 @@ fn merge_blocks(counts: &mut [u8], registers: &[u8]) {
     }
 }
 
-/// Gives each of the eight registers in the low 48 bits a byte of its own.
+/// Unpacks the eight registers in the low 48 bits into one byte each.
 fn spread(packed: u64) -> u64 {
     let fours = (packed & 0x00ff_ffff) | (packed << 8 & 0x00ff_ffff_0000_0000);
     let twos = (fours & 0x0000_0fff_0000_0fff) | (fours << 4 & 0x0fff_0000_0fff_0000);
@@ -98,15 +100,16 @@ pub(super) fn pack(counts: &[u8], registers: &mut [u8]) {
 
 /// The union of many dense `HyperLogLog` values, which are not unpacked one by one.
 ///
-/// Registers can be compared where they stand, as long as each lies within a byte. Of the four in three bytes, the outer two do. The
-/// inner two do once the bytes are shifted by four bits.
+/// A packed register can be compared in place if it does not cross a byte boundary. Three bytes
+/// hold four registers. The outer two never cross a boundary, and the inner two do not once the
+/// bytes are shifted by four bits.
 #[derive(Debug)]
 pub(crate) struct DenseUnion {
     outer: Vec<u8>,
     inner: Vec<u8>,
 }
 
-/// A multiple of three, and of the width of any vector.
+/// The bytes processed per step: a multiple of three and of every SIMD vector width.
 const BLOCK: usize = 96;
 
 const fn repeat(masks: [u8; 3]) -> [u8; BLOCK] {
@@ -126,7 +129,7 @@ impl DenseUnion {
         }
     }
 
-    /// Adds a dense `HyperLogLog`, with its head.
+    /// Merges in a dense `HyperLogLog`. `bytes` includes its header.
     pub(crate) fn add(&mut self, bytes: &[u8]) {
         with_wide_vectors(
             #[inline(always)]
@@ -139,7 +142,8 @@ impl DenseUnion {
         const OUTER: [u8; BLOCK] = repeat([MAX, 0, MAX << 2]);
         const LOW: [u8; BLOCK] = repeat([0, 0x0c, 0x0f]);
         const HIGH: [u8; BLOCK] = repeat([0, 0xf0, 0x30]);
-        // Each byte is joined with the one before. For the first that is a byte of the head, which the mask removes.
+        // Each byte is combined with its predecessor. The first byte's predecessor is in the
+        // header, and is masked out.
         let [blocks, before] =
             [HEAD_BYTES, HEAD_BYTES - 1].map(|start| bytes[start..].as_chunks::<BLOCK>().0);
         let [outer, inner] =
@@ -147,7 +151,8 @@ impl DenseUnion {
         for ((outer, inner), (block, before)) in
             outer.iter_mut().zip(inner).zip(blocks.iter().zip(before))
         {
-            // The copies show the compiler that no store changes the input.
+            // Copying the blocks proves to the compiler that the writes below do not alias the
+            // input.
             let (block, before) = (*block, *before);
             raise_block(outer, |at| block[at] & OUTER[at]);
             raise_block(inner, |at| {
@@ -156,7 +161,7 @@ impl DenseUnion {
         }
     }
 
-    /// Raises `counts`, which has a byte for each register, to the union.
+    /// Merges the union into `counts`, which has one byte per register.
     pub(crate) fn merge_into(mut self, counts: &mut [u8]) {
         self.outer
             .iter_mut()
@@ -195,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_are_merged_and_packed_as_single_registers_are() {
+    fn blockwise_merging_and_packing_match_per_register_updates() {
         let mut rng = kevy_proto::rng::Rng::from_seed(1);
         let [one, mut expected] = [(); 2].map(|()| [(); BYTES].map(|()| rng.next_u64() as u8));
         let mut counts = vec![0; REGISTERS];

@@ -1,5 +1,6 @@
-//! The estimate from how many registers hold what: Ertl's improved raw estimator, in the order of operations that
-//! redis-server 7.0's results show (Otmar Ertl, "New cardinality estimation algorithms for `HyperLogLog` sketches", 2017,
+//! Estimates the cardinality from a histogram of register values. This is Ertl's improved raw
+//! estimator, with the operations ordered to reproduce redis-server 7.0's results (Otmar Ertl, "New
+//! cardinality estimation algorithms for `HyperLogLog` sketches", 2017,
 //! <https://arxiv.org/abs/1702.01284>, algorithm 6).
 
 use super::{REGISTERS, RUN_BITS};
@@ -22,7 +23,8 @@ pub(super) fn estimate(histogram: &[usize; VALUES]) -> i64 {
     round(ALPHA * registers * registers / z)
 }
 
-/// To the nearest integer, halves away from zero. What is too large becomes the smallest number, as in Redis.
+/// Rounds to the nearest integer, with halves away from zero. Overflow yields `i64::MIN`, as in
+/// Redis.
 fn round(number: f64) -> i64 {
     /// Two to the power of 63.
     const TOO_LARGE: f64 = 9_223_372_036_854_775_808.0;

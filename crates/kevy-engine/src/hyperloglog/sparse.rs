@@ -6,33 +6,33 @@
 //! 1vvvvvll            l + 1 registers (1 to 4) that hold v + 1 (1 to 32)
 //! ```
 //!
-//! Which of several ways to write the same registers is chosen, and when neighbours are joined, equals what redis-server was
-//! seen to do: payloads are compared byte for byte.
+//! The same registers can be encoded in several ways. Runs are split and merged as redis-server was
+//! observed to do it, because payloads are compared byte for byte.
 
 use super::{Corrupted, Observation};
 use alloc::vec::Vec;
 
-/// The most zeros that one byte says.
+/// The longest run of zeros that one byte can encode.
 const SHORT_ZEROS: usize = 64;
 /// The longest run of registers that are not zero.
 const LONGEST_VALUES: usize = 4;
 /// The largest value.
 const LARGEST_VALUE: u8 = 32;
-/// How many runs after a change are looked at for joining.
+/// How many runs are checked for merging after a register changes.
 const JOIN_RUNS: usize = 5;
 
 /// Equal registers in a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
-    /// What they hold.
+    /// The value of each register in the run.
     pub(super) count: u8,
     /// The number of registers in the run, at least 1.
     pub(super) length: usize,
-    /// Bytes the run is written in.
+    /// The encoded size of the run.
     pub(super) bytes: usize,
 }
 
-/// The runs of sparse registers; ends early at a run cut short.
+/// An iterator over the runs of sparse registers. It stops at a truncated run.
 pub(super) struct Runs<'a>(pub(super) &'a [u8]);
 
 impl Iterator for Runs<'_> {
@@ -95,11 +95,12 @@ pub(super) enum Raised {
     No,
     /// The register holds the new count now.
     Yes,
-    /// This encoding cannot hold it; nothing changed.
+    /// The count or the resulting size is too large for the sparse encoding. Nothing changed.
     NoRoom,
 }
 
-/// Raises a register of `bytes`, whose registers begin at `head`. They may become up to `max_bytes` in all.
+/// Raises one of the registers, which begin at offset `head` of `bytes`. `bytes` may grow up to
+/// `max_bytes`.
 pub(super) fn raise(
     bytes: &mut Vec<u8>,
     head: usize,
@@ -142,9 +143,9 @@ fn push_run(bytes: &mut Vec<u8>, count: u8, length: usize) {
 /// The run that covers a register.
 struct Place {
     run: Run,
-    /// Where the run is written.
+    /// The byte offset of the run.
     at: usize,
-    /// Where the run before it is written; its own place if it is the first.
+    /// The byte offset of the previous run, or of this run if it is the first.
     previous: usize,
     /// The run's first register.
     first: usize,
@@ -170,7 +171,7 @@ impl Place {
     }
 }
 
-/// Joins runs of equal values, which are not zero, from the one written at `at`.
+/// Merges adjacent runs with the same nonzero value, starting at offset `at`.
 fn join(bytes: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOIN_RUNS {
         let mut runs = Runs(bytes.get(at..).unwrap_or_default());

@@ -22,13 +22,14 @@ pub(super) const TICKS_PER_SECOND: u32 = 4;
 const MOST_IDLE_SECONDS: u32 = CLOCK_MASK / TICKS_PER_SECOND;
 /// The counter of a new key under LFU, so that it is not evicted at once.
 pub(super) const FIRST_COUNT: u8 = 5;
-/// An access up to this many minutes after a reader was created counts as recent, and not as a wrapped, very old one.
+/// An access time up to this many minutes in an `AccessReader`'s future counts as recent, not as a
+/// very old time that wrapped around.
 pub(super) const READING_MINUTES: u32 = 24 * 60;
-/// Keys used within this many ticks are not ranked by size. They are so many that the mix of sizes would oscillate and
-/// fragment the heap.
+/// Eviction ignores the size of keys used within this many ticks. There are so many of them that
+/// ranking by size would make the mix of sizes oscillate and fragment the heap.
 const RECENT_TICKS: u32 = TICKS_PER_SECOND;
-/// Under LFU, the idle time of a key that was used once counts this many times that of a key that
-/// has decayed to its counter.
+/// Under LFU, multiplies the idle time of a key that was used only once, relative to an older key
+/// that has decayed to the same counter.
 const NEW_KEY_FACTOR: u32 = 4;
 /// The first word of `ACCESS key idle|freq number`, which follows a key's effects in a snapshot file.
 const ACCESS: &[u8] = b"ACCESS";
@@ -53,7 +54,7 @@ pub enum Access {
     Frequency(u8),
 }
 
-/// Reads the access clocks of one keyspace as of one moment.
+/// Decodes the LRU or LFU data of a keyspace's entries, relative to a fixed time.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessReader {
     meaning: Meaning,
@@ -67,7 +68,7 @@ enum Meaning {
     TinyLfu { age: u32 },
 }
 
-/// Keeps the access clocks of a keyspace.
+/// Maintains each key's access clock: the 26 bits of LRU or LFU data that eviction reads.
 #[derive(Clone, Debug)]
 pub(super) struct Tracker {
     tracking: AccessTracking,
@@ -75,13 +76,13 @@ pub(super) struct Tracker {
     decay_minutes: u32,
     /// Invariant: set only under [`AccessTracking::Lfu`].
     pub(super) tiny: Option<Box<TinyLfu>>,
-    /// A policy was chosen. Otherwise the keyspace only carries keys from one file to another, and
-    /// tracks what the file has.
+    /// Whether an eviction policy was configured. If not, the keyspace only converts files, and
+    /// tracks whichever kind of access data the input file has.
     is_chosen: bool,
-    /// Snapshots and dumps store the access clocks.
+    /// Whether snapshots and RDB dumps store each key's idle time or frequency.
     pub(super) is_saved: bool,
-    /// Set under an LRM policy, where only changes count as accesses: the database and the hash of each key that the running
-    /// command has opened for writing.
+    /// The database and hash of each key that the running command has opened for writing. Set only
+    /// under a least-recently-modified (LRM) policy, where only changes count as accesses.
     written: Option<Vec<(u32, u64)>>,
 }
 
@@ -168,7 +169,8 @@ impl Tracker {
 }
 
 impl AccessReader {
-    /// How `entry` was used. An access since the reader's moment counts as one at that moment.
+    /// Returns the idle time or frequency of `entry`. An access after `self.now` is treated as if
+    /// it happened at `self.now`.
     pub fn read(&self, entry: &Entry) -> Access {
         let clock = entry.clock();
         match self.meaning {
@@ -184,16 +186,18 @@ impl AccessReader {
         }
     }
 
-    /// The idle time that a score stands for. None unless it is one of LRU.
+    /// Converts an eviction score back to an idle time. Returns `None` unless the policy is LRU.
     #[inline]
     pub(super) fn idle_ticks(&self, score: i64) -> Option<u32> {
         matches!(self.meaning, Meaning::Lru).then(|| (score + unix_ticks(self.now)) as u32)
     }
 
-    /// A score and a weight: the larger, the sooner `entry` goes. Scores of other moments and keyspaces compare with it.
+    /// Returns the eviction score and weight of `entry`; higher values are evicted sooner. Scores
+    /// are comparable across times and keyspaces.
     ///
-    /// The weight is its size, since fewer large keys make the same room. It is `mean_bytes` if the clock has had no time to tell it
-    /// from a busy key. Under LFU it grows with the idle time.
+    /// The weight is the entry's size, since evicting large keys frees the same memory with fewer
+    /// evictions. It is `mean_bytes` if the key was used too recently to be distinguished from a
+    /// hot key. Under LFU it grows with the idle time.
     #[expect(clippy::inline_always, reason = "the call costs as much as the body")]
     #[inline(always)]
     pub(super) fn rank(&self, entry: &Entry, mean_bytes: u32) -> (i64, u32) {
@@ -202,7 +206,8 @@ impl AccessReader {
         match self.meaning {
             Meaning::Lru => {
                 let idle = ticks(self.now).wrapping_sub(clock) & CLOCK_MASK;
-                // Another shard's clock may be ahead, or this one was set back.
+                // The access time can be in the future if another shard's clock is ahead, or if
+                // this shard's clock was set back.
                 let is_later = idle > CLOCK_MASK - READING_MINUTES * 60 * TICKS_PER_SECOND;
                 let idle = if is_later { 0 } else { idle };
                 let weight = if idle < RECENT_TICKS {
@@ -235,7 +240,8 @@ impl AccessReader {
 }
 
 impl Access {
-    /// What an RDB record or `RESTORE` says.
+    /// Builds the access data from the fields of an RDB record or the options of `RESTORE`. A
+    /// frequency takes precedence.
     pub fn of(idle_seconds: u32, frequency: Option<u8>) -> Self {
         frequency.map_or(Self::Idle(idle_seconds), Self::Frequency)
     }
@@ -271,18 +277,19 @@ impl Access {
 }
 
 impl Keyspace {
-    /// What the access clocks mean.
+    /// Whether the keyspace tracks access times (LRU) or frequencies (LFU).
     pub fn access_tracking(&self) -> AccessTracking {
         self.tracker.tracking
     }
 
-    /// Chooses what the access clocks mean from now on (by the `maxmemory-policy`).
+    /// Switches between LRU and LFU tracking, as `maxmemory-policy` requires.
     pub fn set_access_tracking(&mut self, tracking: AccessTracking) {
         (self.tracker.tracking, self.tracker.is_chosen) = (tracking, true);
         self.set_tiny_lfu(self.tracker.tiny.is_some());
     }
 
-    /// Tracks what `policy` needs, and lets files keep that.
+    /// Tracks the access data that `policy` needs, and has it saved in snapshots if the policy
+    /// ranks keys by use.
     #[doc(hidden)]
     pub fn set_policy(&mut self, policy: Policy) {
         self.set_access_tracking(policy.tracking());
@@ -296,7 +303,8 @@ impl Keyspace {
         (self.tracker.log_factor, self.tracker.decay_minutes) = (log_factor, decay_minutes);
     }
 
-    /// Under [`AccessTracking::Lfu`]: counts as `allkeys-tinylfu` does. The host then calls [`Keyspace::take_ageing`].
+    /// Turns the counting scheme of `allkeys-tinylfu` on or off; it requires
+    /// [`AccessTracking::Lfu`]. While it is on, the caller must poll [`Keyspace::take_ageing`].
     pub fn set_tiny_lfu(&mut self, is_on: bool) {
         let is_on = is_on && self.tracker.tracking == AccessTracking::Lfu;
         self.tracker.tiny = is_on.then(|| self.tracker.tiny.take().unwrap_or_default());
@@ -307,7 +315,7 @@ impl Keyspace {
         self.tracker.written.is_some()
     }
 
-    /// Notes an access by a command that may change the entry.
+    /// Updates an entry's eviction data for a command that may change the entry.
     #[expect(
         clippy::inline_always,
         reason = "the call costs more than the usual path"
@@ -321,7 +329,8 @@ impl Keyspace {
         }
     }
 
-    /// Under LRM, notes that the running command may change the entry with `hash`.
+    /// Under a least-recently-modified policy, records that the running command may change the
+    /// entry with `hash`.
     #[inline(never)]
     pub(super) fn note_write(&mut self, hash: u64) {
         if let Some(written) = &mut self.tracker.written {
@@ -329,7 +338,8 @@ impl Keyspace {
         }
     }
 
-    /// Under LRM, ends a command. If it has changed something at `changed_at`, that was an access of the keys that it opened for writing.
+    /// Finishes a command under a least-recently-modified policy. If the command changed anything,
+    /// `changed_at` becomes the access time of every key that it opened for writing.
     pub(crate) fn settle_writes(&mut self, changed_at: Option<Now>) {
         let written = self.tracker.written.as_mut().map(core::mem::take);
         let Some(now) = changed_at else { return };
@@ -343,19 +353,19 @@ impl Keyspace {
         }
     }
 
-    /// A reader of the access clocks; `None` if files do not keep the clocks.
+    /// A reader of the keys' LRU or LFU data, or `None` if that data is not saved in files.
     pub fn access_reader(&self, now: UnixMillis) -> Option<AccessReader> {
         self.tracker.is_saved.then(|| self.tracker.reader(now))
     }
 
-    /// Gives a new collection its clock, once it has its first elements.
+    /// Initializes a new collection's LRU or LFU data, after its first elements have been added.
     pub(super) fn start_clock(&mut self, hash: u64, place: Place, now: Now) {
         if let Some(entry) = self.table.get_mut(place) {
             entry.set_clock(self.tracker.fresh(hash, entry.memory_bytes(), now));
         }
     }
 
-    /// The counter of a key. None unless frequency is tracked.
+    /// The LFU counter of a key, or `None` if frequency is not tracked.
     pub(crate) fn frequency_of(&self, key: &[u8], now: UnixMillis) -> Option<u8> {
         match self.tracker.reader(now).read(self.held(key)?) {
             Access::Frequency(count) => Some(count),
@@ -388,13 +398,13 @@ impl Keyspace {
     }
 }
 
-/// How often the second has changed since the last access, by a clock kept under LRU.
+/// The number of second boundaries crossed since the access time in an LRU `clock`.
 #[inline]
 pub(super) fn idle_seconds(clock: u32, now: UnixMillis) -> u32 {
     (ticks(now) / TICKS_PER_SECOND).wrapping_sub(clock / TICKS_PER_SECOND) & MOST_IDLE_SECONDS
 }
 
-/// The counter of a clock kept under LFU, with the default decay.
+/// Extracts the counter from an LFU `clock`, applying the default decay.
 pub(super) fn frequency(clock: u32, now: UnixMillis) -> u8 {
     lfu::read(clock, now, 1).count
 }
@@ -423,7 +433,7 @@ mod tests {
         }
     }
 
-    /// A keyspace whose key `k` was set and then read so often, at second 0.
+    /// A keyspace whose key `k` was set and then read `reads` times, all at second 0.
     fn used(policy: Policy, (log_factor, decay): (u32, u32), reads: usize) -> Keyspace {
         let (mut keyspace, effects) = (Keyspace::new(1), &mut Effects::off());
         keyspace.set_policy(policy);

@@ -18,24 +18,25 @@ use alloc::vec::Vec;
 
 /// Flag: the eight bytes of a deadline precede the key.
 const HAS_DEADLINE: u64 = 1;
-/// Where the parts of the tag begin.
+/// The bit offsets of the tag's fields.
 const ENCODING_SHIFT: u32 = 1;
 const KEY_LENGTH_SHIFT: u32 = 3;
 const CLOCK_SHIFT: u32 = 8;
-/// The key length in the tag of a key that is this long or longer.
+/// Keys of at least this length store this value in the tag, and their real length as a varint.
 const LONG_KEY_BYTES: usize = 31;
 /// Bytes of a deadline.
 const DEADLINE_BYTES: usize = 8;
 pub(super) const CACHE_LINE_BYTES: usize = 64;
 
-/// A string value, its key and what belongs to both.
+/// A string value with its key, deadline and access clock.
 #[derive(Clone, Debug)]
 pub struct Blob(
     /// Invariant: laid out as the module describes; written only by the functions below.
     TaggedBox<Long>,
 );
 
-/// A long string changes its key and its deadline without being copied.
+/// A long string, stored apart from its key and deadline so that changing them does not copy the
+/// value.
 #[derive(Clone, Debug)]
 struct Long {
     key: Box<[u8]>,
@@ -64,7 +65,8 @@ impl Parts<'_> {
             | u64::from(self.clock) << CLOCK_SHIFT
     }
 
-    /// Whether these parts are stored as a long string, given the threshold `large_bytes`. Its pieces rebuild a raw string.
+    /// Whether the value is stored as a [`LongString`], given the threshold `large_bytes`. The
+    /// threshold applies only to raw strings, because a long string is rebuilt with `APPEND`.
     #[inline]
     fn are_long(&self, large_bytes: usize) -> bool {
         (self.value.len() >= large_bytes && self.encoding == Encoding::Raw)
@@ -102,7 +104,8 @@ impl Layout {
 }
 
 impl Blob {
-    /// Allocates exactly what `parts` need. A value of `large_bytes` or more is long.
+    /// Allocates exactly the space that `parts` need. A value of `large_bytes` or more becomes a
+    /// [`LongString`].
     pub(super) fn new(parts: Parts<'_>, large_bytes: usize) -> Self {
         if parts.are_long(large_bytes) {
             return Self::long(parts, parts.value.to_vec());
@@ -118,7 +121,7 @@ impl Blob {
         Self(TaggedBox::concat(&all, parts.tag()))
     }
 
-    /// A long string of `value`, in the place of that of `parts`.
+    /// Builds a long string from `parts`, using `value` instead of `parts.value`.
     #[inline(never)]
     pub(super) fn long(parts: Parts<'_>, value: Vec<u8>) -> Self {
         let long = Long {
@@ -130,7 +133,8 @@ impl Blob {
         Self(TaggedBox::of_value(long, Parts { encoding, ..parts }.tag()))
     }
 
-    /// Replaces everything but the key, if the size stays the same and nobody needs the bytes. Says whether it has.
+    /// Overwrites everything but the key in place, if the size is unchanged and no reply or
+    /// snapshot needs the old bytes. Returns whether it did.
     #[inline]
     pub(super) fn overwrite(&mut self, parts: Parts<'_>) -> bool {
         let (tag, has_deadline) = (self.0.tag(), self.has_deadline());
@@ -170,7 +174,6 @@ impl Blob {
         }
     }
 
-    /// Gives it another key.
     pub(super) fn set_key(&mut self, key: &[u8]) {
         match self.0.get_mut() {
             Content::Bytes(_) => {
@@ -238,7 +241,7 @@ impl Blob {
         }
     }
 
-    /// Changes the deadline. A short string is copied if it had none before or shall have none.
+    /// Changes the deadline. Adding or removing a deadline reallocates a short string.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
         let (tag, has_deadline) = (self.0.tag(), self.has_deadline());
         match (self.0.get_mut(), deadline) {
@@ -258,7 +261,7 @@ impl Blob {
         }
     }
 
-    /// How the value was set.
+    /// The encoding that `OBJECT ENCODING` reports.
     pub(super) fn encoding(&self) -> Encoding {
         match (self.0.tag() >> ENCODING_SHIFT) & 3 {
             0 => Encoding::Int,
@@ -280,7 +283,7 @@ impl Blob {
             .set_tag(u64::from(self.0.tag() as u8) | u64::from(clock) << CLOCK_SHIFT);
     }
 
-    /// Everything, to build another blob from.
+    /// Borrows all fields, for building a modified blob.
     pub(super) fn parts(&self) -> Parts<'_> {
         Parts {
             key: self.key(),
@@ -291,7 +294,7 @@ impl Blob {
         }
     }
 
-    /// What its allocations cost.
+    /// The total size of the blob's allocations.
     #[inline]
     pub(super) fn memory_bytes(&self) -> usize {
         match self.0.get() {
@@ -302,7 +305,7 @@ impl Blob {
         }
     }
 
-    /// Moves those of its allocations that lie on sparse pages.
+    /// Defragments the blob by moving its allocations off sparsely used pages.
     #[inline]
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         let tag = self.0.tag();
@@ -394,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_string_is_not_copied_for_a_key_a_deadline_or_a_reply() {
+    fn renaming_expiring_or_sharing_a_long_string_does_not_copy_it() {
         let mut blob = Blob::new(parts(b"key", b"value", None), 5);
         let shared = blob.as_long().unwrap().share();
         blob.set_key(b"another key");

@@ -11,22 +11,22 @@ use kevy_proto::time::UnixMillis;
 /// The state of a snapshot that is common to all databases.
 #[derive(Debug)]
 pub(super) struct Capture {
-    /// How many entries are written to their end.
+    /// The number of entries that have been written completely.
     entries: u64,
-    /// What comes before all keys.
+    /// Effects that must precede all keys in the snapshot.
     head: Effects,
     /// Databases that were flushed before they were written.
     pub(super) flushed: Vec<Database>,
 }
 
 impl Keyspace {
-    /// Begins a snapshot of all keys as they are now, in the place of one that is under way.
+    /// Begins a point-in-time snapshot of all keys, cancelling any running snapshot.
     pub fn begin_snapshot(&mut self) {
         self.begin_snapshot_with(Extras::default());
     }
 
-    /// Begins a snapshot for a file, which also keeps the times of consumers, and how the keys were
-    /// [used](super::Access::parse) if eviction depends on that.
+    /// Begins a snapshot for a file. It also includes the seen and active times of stream
+    /// consumers, and the keys' [access data](super::Access::parse) if the eviction policy uses it.
     pub fn begin_file_snapshot(&mut self, now: UnixMillis) {
         self.begin_snapshot_with(Extras {
             access: self.access_reader(now),
@@ -55,7 +55,8 @@ impl Keyspace {
         self.capture.is_some()
     }
 
-    /// How many bytes a snapshot has written ahead of its walk that [`Keyspace::advance_snapshot`] has not handed out.
+    /// The bytes buffered for keys that changed before the snapshot reached them.
+    /// [`Keyspace::advance_snapshot`] drains this buffer.
     #[doc(hidden)]
     pub fn snapshot_backlog_bytes(&self) -> usize {
         let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
@@ -63,7 +64,7 @@ impl Keyspace {
         snapshots.map(|snapshot| snapshot.backlog_bytes()).sum()
     }
 
-    /// Gives a snapshot up.
+    /// Cancels the running snapshot, if any.
     pub fn abandon_snapshot(&mut self) {
         let Some(capture) = self.capture.take() else {
             return;
@@ -106,7 +107,8 @@ impl Keyspace {
         SnapshotProgress::Running
     }
 
-    /// Flushed databases go first, so that their memory is freed soon.
+    /// Advances the snapshot of one database. Flushed databases are written first, so that their
+    /// memory is freed soon.
     fn advance_next_database(
         &mut self,
         capture: &mut Capture,
@@ -132,7 +134,7 @@ impl Keyspace {
             })
     }
 
-    /// The first database that is not written to its end.
+    /// The lowest-numbered database whose snapshot is unfinished.
     fn database_to_write(&self) -> Option<u32> {
         let mut others = self.others.iter();
         let other = others.find(|(_, database)| database.snapshot.is_some());
@@ -140,8 +142,9 @@ impl Keyspace {
         selected.into_iter().chain(other.map(|found| found.0)).min()
     }
 
-    /// Removes all keys of the selected database. A snapshot keeps them: were it given up, a small database that is flushed often
-    /// would keep a large one from being saved.
+    /// Removes all keys of the selected database. If other databases have keys, a running snapshot
+    /// retains the removed ones and continues. Otherwise frequent flushes of a small database could
+    /// prevent a large one from ever being saved.
     pub(super) fn discard_database(&mut self) {
         if self.others.is_empty() && !self.is_staging_elsewhere() {
             return self.discard_all();
@@ -152,8 +155,8 @@ impl Keyspace {
         self.count_shares();
     }
 
-    /// Removes the selected database's keys. The caller must update the stagings and the usage by
-    /// prefix.
+    /// Removes the selected database's keys. The caller must update any staged renames and the
+    /// per-prefix memory usage.
     pub(super) fn discard_table(&mut self) {
         let mut database = self.take_database();
         self.note_flush_for_dumps(self.database, &mut database);
@@ -163,7 +166,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes all keys, and gives up a snapshot of them.
+    /// Removes all keys of all databases, and cancels any running snapshot.
     pub(super) fn discard_all(&mut self) {
         self.cancel_all_stagings();
         let mut selected = self.take_database();

@@ -16,12 +16,13 @@ fn collection_of<T: Collection>(entry: &Entry) -> Result<&T, ErrorReply> {
 }
 
 impl Keyspace {
-    /// Up to which sizes collections are stored compactly.
+    /// The size limits of the compact encodings (listpack and intset).
     pub fn encoding_limits(&self) -> EncodingLimits {
         self.encoding_limits
     }
 
-    /// Changes up to which sizes collections are stored compactly; what is there is stored anew when it is next changed.
+    /// Sets the size limits of the compact encodings. An existing collection is converted when it
+    /// is next changed.
     pub fn set_encoding_limits(&mut self, limits: EncodingLimits) {
         self.encoding_limits = EncodingLimits {
             hash_seed: self.seed,
@@ -29,7 +30,8 @@ impl Keyspace {
         };
     }
 
-    /// Reads the collection at `key`: counts a hit or a miss and notes the access.
+    /// Reads the collection at `key`. Counts a keyspace hit or miss and updates the key's LRU or
+    /// LFU data.
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
@@ -44,7 +46,8 @@ impl Keyspace {
             .transpose()
     }
 
-    /// Reads a collection that the command will then change. That change notes the access.
+    /// Reads a collection that the command is about to change. Its LRU or LFU data is updated by
+    /// that change, not here.
     #[inline]
     pub(crate) fn collection_to_edit<T: Collection>(
         &mut self,
@@ -59,13 +62,14 @@ impl Keyspace {
             .transpose()
     }
 
-    /// What `key` holds, as it is: no access is noted and nothing expires. For commands that read several keys at once and
-    /// have looked each of them up before.
+    /// Returns the entry at `key` without checking expiry or updating LRU or LFU data. Commands use
+    /// it to borrow several keys at once, after looking each of them up.
     pub fn held(&self, key: &[u8]) -> Option<&Entry> {
         self.table.get(self.find(self.table.hash(key), key)?)
     }
 
-    /// Changes the collection at `key`, if there is one. If `change` leaves it vacant the key goes.
+    /// Changes the collection at `key`, if there is one. The key is deleted if `change` leaves it
+    /// [vacant](Collection::is_vacant).
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
@@ -83,7 +87,8 @@ impl Keyspace {
         }
     }
 
-    /// Changes the collection at `key`; a missing one is created first. If `change` leaves it vacant the key goes.
+    /// Changes the collection at `key`, creating it if needed. The key is deleted if `change`
+    /// leaves it [vacant](Collection::is_vacant).
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
@@ -112,13 +117,14 @@ impl Keyspace {
         Ok(result)
     }
 
-    /// Whether a write would find the key. Notes no access.
+    /// Whether a write would find the key. Does not update its LRU or LFU data.
     pub(crate) fn is_live(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
         self.live(self.table.hash(key), key, now, effects).is_some()
     }
 
-    /// Makes `key` hold `collection` and nothing else, without expiry; a vacant one removes the key. It counts as an access of
-    /// a key that was there. Says whether the key is there now.
+    /// Replaces the value at `key` with `collection` and clears its expiry; an empty collection
+    /// deletes the key. An existing key counts as accessed. Returns whether the key exists
+    /// afterwards.
     pub fn set_collection<T: Collection>(
         &mut self,
         key: &[u8],
@@ -155,7 +161,7 @@ impl Keyspace {
         self.change_at(hash, place, change)
     }
 
-    /// Changes the collection at `place` without noting an access.
+    /// Changes the collection at `place` without updating its LRU or LFU data.
     pub(super) fn change_at<T: Collection, R>(
         &mut self,
         hash: u64,
@@ -170,8 +176,9 @@ impl Keyspace {
         Ok(result)
     }
 
-    /// As [`Keyspace::change_at`], without the event of a key that goes; gives the entry that is gone, to be discarded.
-    /// `bytes` is the entry's memory, if the caller knows it.
+    /// Like [`Keyspace::change_at`], but an emptied key causes no `del` event, and its entry is
+    /// returned for the caller to discard. `bytes` is the entry's memory usage, if the caller knows
+    /// it.
     fn change_quietly<T: Collection, R>(
         &mut self,
         hash: u64,

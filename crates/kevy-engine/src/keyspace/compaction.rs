@@ -1,13 +1,16 @@
-//! A pass over all allocations of a keyspace that moves those on sparse pages. [`Mover`] says why, and bounds its steps.
+//! Defragmentation: a pass over a keyspace that moves allocations off sparsely used pages.
+//! [`Mover`] explains why, and limits the work per step.
 
 use super::{Entry, Keyspace};
 use crate::mover::Mover;
 
-/// How far a pass has come. The keyspace may change between steps; what the pass then misses is left to the next one.
+/// The progress of a defragmentation pass. The keyspace may change between steps; the next pass
+/// handles anything that this one misses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
     pub(crate) database: u32,
-    /// The next entry, as a segment and a position in it. Behind the last segment come the deadlines.
+    /// The table segment of the next entry, and its position there. The deadline indexes are
+    /// processed after the last segment.
     pub(crate) segment: usize,
     pub(crate) position: usize,
     /// How many parts of that entry, or of the deadlines, are done.
@@ -17,19 +20,21 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// What the pass has moved so far.
+    /// The bytes that the pass has moved so far.
     pub fn moved_bytes(&self) -> u64 {
         self.moved_bytes
     }
 
-    /// How many allocations its last step has moved, and how many it has left where they were.
+    /// The numbers of allocations that the last step moved and left in place.
     pub fn step_counts(&self) -> (usize, usize) {
         self.step_counts
     }
 }
 
 impl Keyspace {
-    /// Takes a step of a pass, and says whether more follow. `is_sparse` is given an empty slice at the address of each allocation.
+    /// Runs one step of a defragmentation pass, and returns whether more follow. `is_sparse`
+    /// receives an empty slice at each allocation's address, and returns whether to move the
+    /// allocation.
     #[doc(hidden)]
     pub fn continue_compaction(
         &mut self,
@@ -59,7 +64,7 @@ impl Keyspace {
         next.is_some()
     }
 
-    /// Says whether all entries of the selected database are done.
+    /// Continues defragmenting the selected database's entries. Returns whether all are done.
     fn relocate_entries(
         &mut self,
         pass: &mut Compaction,
@@ -85,7 +90,8 @@ impl Keyspace {
         true
     }
 
-    /// Says whether all deadlines of the selected database are done.
+    /// Continues defragmenting the selected database's deadline indexes. Returns whether they are
+    /// done.
     fn relocate_deadlines(&mut self, pass: &mut Compaction, mover: &mut Mover<'_>) -> bool {
         let parts = mover.resume(pass.parts, |mover| {
             self.deadlines.relocate(mover);

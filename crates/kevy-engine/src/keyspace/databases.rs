@@ -1,7 +1,8 @@
 //! Numbered databases.
 //!
-//! The selected database lies in the keyspace's own fields, so that a lookup costs the same with one database as with many. The
-//! others are kept aside, and only while they hold something.
+//! The selected database is stored in the keyspace's own fields, so that a lookup costs the same
+//! with one database as with many. The others are stored in a map, and only while they have keys or
+//! a running snapshot.
 
 use super::entry::TABLE_SHARE_BYTES;
 use super::expiry::Deadlines;
@@ -16,19 +17,19 @@ use core::mem::{replace, swap};
 use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::time::Now;
 
-/// What one database holds.
+/// The key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DatabaseSize {
-    /// Its number.
+    /// The database number.
     pub database: u32,
-    /// Its keys.
+    /// The number of keys.
     pub keys: usize,
     /// The number of keys with a deadline.
     pub expiring: usize,
-    /// Their average time to live.
+    /// The average time to live of the keys with a deadline.
     pub average_ttl_ms: i64,
-    /// Its hashes that have fields with a deadline.
+    /// The number of hashes that have fields with a deadline.
     pub with_expiring_fields: usize,
 }
 
@@ -39,7 +40,7 @@ impl DatabaseSize {
         self.keys * TABLE_SHARE_BYTES
     }
 
-    /// The part that its index of deadlines takes.
+    /// The part of [`Keyspace::used_bytes`] that the database's deadline indexes take.
     #[doc(hidden)]
     pub fn deadline_bytes(&self) -> usize {
         (self.expiring + self.with_expiring_fields) * RECORD_BYTES
@@ -54,7 +55,8 @@ pub(super) struct Database {
     pub(super) part_deadlines: Deadlines,
     pub(super) used_bytes: usize,
     pub(super) snapshot: Option<Box<Snapshot>>,
-    /// The name by which dumps find it once it is flushed; 0 before.
+    /// The id by which running RDB dumps find this database after it is flushed, or 0 if it was not
+    /// flushed.
     pub(super) flush: u64,
 }
 
@@ -67,7 +69,7 @@ pub(super) struct Others {
     keys: usize,
     expiring: usize,
     used_bytes: usize,
-    /// How many databases commands may name.
+    /// The configured number of databases.
     count: u32,
 }
 
@@ -127,7 +129,7 @@ impl Others {
         self.by_number.values_mut().map(|database| &mut **database)
     }
 
-    /// As [`Others::iter_mut`], for one of them.
+    /// Like [`Others::iter_mut`], for a single database.
     pub(super) fn get_mut(&mut self, number: u32) -> Option<&mut Database> {
         self.by_number
             .get_mut(&number)
@@ -159,7 +161,7 @@ impl Others {
 }
 
 impl Keyspace {
-    /// Chooses the database that lookups, changes and walks see.
+    /// Selects the database for subsequent lookups, changes and scans.
     #[inline]
     pub fn select(&mut self, database: u32) {
         if database != self.database {
@@ -182,13 +184,14 @@ impl Keyspace {
         result
     }
 
-    /// Sets how many databases `MOVE`, `COPY` and `SWAPDB` may name: 1 at first.
+    /// Sets the number of databases, which limits the indexes that `MOVE`, `COPY` and `SWAPDB`
+    /// accept. The default is 1.
     #[inline]
     pub fn set_database_count(&mut self, count: u32) {
         self.others.count = count;
     }
 
-    /// How many databases commands may name. A replay may name any.
+    /// The number of databases that commands may use. Replaying a log ignores the configured limit.
     pub(crate) fn database_count(&self) -> u32 {
         match self.expiry_mode {
             ExpiryMode::Remove | ExpiryMode::Hide => self.others.count,
@@ -206,7 +209,7 @@ impl Keyspace {
         self.tables().map(|(number, ..)| number).collect()
     }
 
-    /// The first database behind `database` that has keys.
+    /// The next database after `database` that has keys.
     pub fn database_after(&self, database: u32) -> Option<u32> {
         let mut numbers = self.tables().map(|(number, ..)| number);
         numbers.find(|number| *number > database)
@@ -271,7 +274,8 @@ impl Keyspace {
             .filter(|(_, table, _)| table.len() > 0)
     }
 
-    /// Gives each of two databases the other's keys. A snapshot goes on under the numbers that they had.
+    /// Swaps the contents of two databases. A running snapshot still writes the keys under their
+    /// old database numbers.
     pub(super) fn exchange_databases(&mut self, one: u32, other: u32) {
         debug_assert_ne!(one, other);
         self.note_exchange_for_dumps(one, other);
@@ -284,7 +288,7 @@ impl Keyspace {
         });
     }
 
-    /// Leaves the selected database empty.
+    /// Moves the contents out of the selected database, leaving it empty.
     pub(super) fn take_database(&mut self) -> Box<Database> {
         let mut database = Database::new(self.seed);
         self.exchange_selected(&mut database);

@@ -1,25 +1,28 @@
-//! Logs the request that computes a large value from other keys, in place of the value.
+//! Derived effects: logging a request that computes a large value from other keys, such as
+//! `SUNIONSTORE`, instead of the value.
 //!
-//! Whoever applies such an effect runs the request again. So only requests qualify whose result follows from the contents of their
-//! inputs alone: not from a hash seed, an encoding, a setting or a math library. That result must never change in a later release.
+//! Replicas and recovery run the request again. So a request qualifies only if its result depends
+//! on the contents of its inputs alone, and not on a hash seed, an encoding, a setting or a math
+//! library. That result must never change in a later release.
 
 use super::{Entry, ExpiryMode, Keyspace};
 use crate::Effects;
 use kevy_proto::log::DERIVE;
 use kevy_proto::resp::Args;
 
-/// A smaller result is logged as it is. That costs little more space, and nobody has to compute it again.
+/// Results below this size are logged by value, which takes little more space and avoids
+/// recomputing them.
 const LEAST_RESULT_BYTES: usize = 512;
 
 /// A keyspace's state for logging requests in place of their results.
 #[derive(Debug, Default)]
 pub(super) struct Deriving {
     is_allowed: bool,
-    /// How many bytes of keys a replay has to read for the derived effects since this was last taken.
+    /// The input bytes needed to recompute the derived effects since the last `take_derived_bytes`.
     read_bytes: u64,
 }
 
-/// A request that computes a key.
+/// A request that computes one key's value from other keys.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Derivation<'a> {
     pub(crate) request: Args<'a>,
@@ -41,21 +44,24 @@ pub(crate) enum Reads {
 }
 
 impl Keyspace {
-    /// Chooses whether effects may compute their key from other keys, which may be borrowed. Whoever applies them must hold all keys of the node.
+    /// Allows logging requests such as `SUNIONSTORE` instead of their results. The inputs may
+    /// belong to other shards, so every reader of the log must hold all of the node's keys.
     #[doc(hidden)]
     pub fn allow_derived_effects(&mut self, is_allowed: bool) {
         self.deriving.is_allowed = is_allowed;
     }
 
-    /// Takes the number of bytes that a replay has to read for the derived effects that were emitted or applied here.
+    /// Returns and resets the number of input bytes that a replay must read to recompute the
+    /// results that were logged as requests.
     #[doc(hidden)]
     pub fn take_derived_bytes(&mut self) -> u64 {
         core::mem::take(&mut self.deriving.read_bytes)
     }
 
-    /// Whether effects may give a key a value of `bytes` by naming its inputs.
+    /// Whether a result of size `bytes` may be logged as the request that computes it.
     pub(super) fn may_derive(&self, bytes: usize) -> bool {
-        // An expired input that is only hidden here would count in a replay.
+        // In `Hide` mode an expired input is ignored but not deleted, so a replay would include it
+        // in the result.
         self.deriving.is_allowed
             && self.expiry_mode != ExpiryMode::Hide
             && self.is_worth_deriving(bytes)
@@ -69,7 +75,8 @@ impl Keyspace {
     /// that had expired is logged already.
     pub(crate) fn derives(&mut self, bytes: usize, from: Derivation<'_>) -> bool {
         let derives = self.may_derive(bytes);
-        // A replica's log has the requests that it applies, and a recovered log keeps them.
+        // Replayed requests add to the cost too: a replica logs them, and after recovery they are
+        // still in the log.
         let is_replayed = self.expiry_mode == ExpiryMode::Ignore && self.is_worth_deriving(bytes);
         if derives || is_replayed {
             self.deriving.read_bytes += self.bytes_read_by(from).max(bytes) as u64;
@@ -77,7 +84,8 @@ impl Keyspace {
         derives
     }
 
-    /// Emits the request if [`Keyspace::derives`] says so. Otherwise the caller has to emit the result.
+    /// Emits the request if [`Keyspace::derives`] allows it. If this returns false, the caller must
+    /// emit the result instead.
     pub(crate) fn emit_derived(
         &mut self,
         (key, bytes): (&[u8], usize),

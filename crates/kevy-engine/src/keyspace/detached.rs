@@ -1,4 +1,4 @@
-//! Entries on their way from one keyspace, or one key, to another.
+//! Entries that are being moved to another keyspace or key.
 
 use super::{Access, Entry, Keyspace};
 use crate::Effects;
@@ -6,7 +6,7 @@ use crate::segmented::Place;
 use crate::value::stream::times;
 use kevy_proto::time::UnixMillis;
 
-/// An entry outside of any keyspace: database, key, value, expiry and access clock as they were.
+/// An entry outside any keyspace, with its database, key, value, expiry and access clock.
 #[derive(Clone, Debug)]
 pub struct Detached {
     database: u32,
@@ -21,7 +21,8 @@ impl Detached {
         self.entry.key()
     }
 
-    /// The database that it was in, and is put in.
+    /// The database into which [`Keyspace::put`] inserts the entry; initially the database that it
+    /// came from.
     pub fn database(&self) -> u32 {
         self.database
     }
@@ -32,7 +33,7 @@ impl Detached {
         Self { database, ..self }
     }
 
-    /// What it holds.
+    /// The detached entry.
     pub fn entry(&self) -> &Entry {
         &self.entry
     }
@@ -58,7 +59,8 @@ impl Detached {
         }
     }
 
-    /// Emits what a snapshot file has behind these effects, after [`Keyspace::take_with_access`].
+    /// Emits the stream consumer times and access data that follow a value in a snapshot file. The
+    /// entry should come from [`Keyspace::take_with_access`].
     pub fn emit_access(&self, effects: &mut Effects) {
         let extras = |effects: &mut Effects| {
             times::emit(&self.entry, self.key(), effects);
@@ -71,7 +73,8 @@ impl Detached {
 }
 
 impl Keyspace {
-    /// As [`Keyspace::take`], for a file or for a keyspace with another policy.
+    /// Like [`Keyspace::take`], but also decodes the idle time or frequency, for a file or a
+    /// keyspace with another eviction policy.
     pub fn take_with_access(&mut self, key: &[u8], now: UnixMillis) -> Option<Detached> {
         let (mut taken, reader) = (self.take(key)?, self.access_reader(now));
         let access = reader.map_or(Access::Idle(0), |reader| reader.read(&taken.entry));
@@ -79,7 +82,8 @@ impl Keyspace {
         Some(taken)
     }
 
-    /// Takes an entry out as it is, even if its time has come. Snapshots and dumps write all that they still need of it first.
+    /// Removes and returns an entry, even if it has expired. Running snapshots and RDB dumps finish
+    /// serializing it first.
     pub fn take(&mut self, key: &[u8]) -> Option<Detached> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;
@@ -99,14 +103,14 @@ impl Keyspace {
         Some(entry)
     }
 
-    /// Removes an entry, even if its time has come; says whether there was one.
+    /// Deletes an entry, even if it has expired. Returns whether it existed.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         let hash = self.table.hash(key);
         let place = self.find(hash, key);
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
-    /// As [`Keyspace::put`], but under LRM the running command counts as a change of the key.
+    /// Like [`Keyspace::put`], but the key counts as modified for least-recently-modified eviction.
     pub(crate) fn put_as_changed(&mut self, detached: Detached) {
         if self.is_lrm() {
             self.in_database(detached.database, |keyspace| {
@@ -116,7 +120,7 @@ impl Keyspace {
         self.put(detached);
     }
 
-    /// Puts an entry in its database as it is, in the place of what its key held.
+    /// Inserts an entry into its database, replacing any entry with the same key.
     pub fn put(&mut self, detached: Detached) {
         let mut entry = detached.entry;
         if let Some((access, now)) = detached.access {
@@ -131,7 +135,7 @@ impl Keyspace {
         });
     }
 
-    /// A copy of the entry at `from` under the name `to`, as it is, even if its time has come.
+    /// Copies the entry at `from` under the name `to`, even if it has expired.
     pub fn copy_as(&self, from: &[u8], to: &[u8]) -> Option<Detached> {
         let place = self.find(self.table.hash(from), from)?;
         let entry = self.table.get(place)?.clone();

@@ -1,7 +1,7 @@
-//! All keys as they were at one moment, as records of an RDB file, while they go on changing.
+//! Dumps: point-in-time serialization of all keys as RDB records, while writes continue.
 //!
-//! Entries are written when the [`Frontier`] says so, and a [`large`] value in pieces. A database that is flushed stays in memory
-//! while a dump needs it.
+//! The [`Frontier`] decides when each entry is written. A [`large`] value is written incrementally.
+//! A flushed database stays in memory while a dump needs it.
 
 mod large;
 
@@ -20,10 +20,10 @@ use large::Large;
 
 /// How many entries a step looks at.
 const ENTRIES_PER_STEP: usize = 128;
-/// After how many bytes a step writes no further entry.
+/// A step ends once it has written this many bytes.
 const BYTES_PER_STEP: usize = 256 * 1024;
 
-/// Names one dump in any number of keyspaces. Dropping it gives the dump up.
+/// A handle to one RDB dump, which may span several keyspaces. Dropping it cancels the dump.
 #[derive(Debug)]
 pub struct DumpReader(Arc<Terms>);
 
@@ -35,8 +35,8 @@ struct Terms {
 }
 
 impl DumpReader {
-    /// A dump of what is alive at `now`. It is [outrun](DumpProgress::Outrun) if more than `backlog_bytes` wait for it in one
-    /// keyspace, not counting the largest record.
+    /// Creates a dump of the keys that are unexpired at `now`. It [fails](DumpProgress::Outrun) if
+    /// one keyspace buffers more than `backlog_bytes` for it, not counting the largest record.
     pub fn new(version: FileVersion, now: UnixMillis, backlog_bytes: usize) -> Self {
         Self(Arc::new(Terms {
             version,
@@ -46,16 +46,17 @@ impl DumpReader {
     }
 }
 
-/// How far a dump is in one keyspace.
+/// The progress of an RDB dump in one keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DumpProgress {
     /// There is more to come.
     Running,
     /// The last record is not complete. Its rest must come before the records of any other keyspace.
     InRecord,
-    /// All records were handed out.
+    /// All records have been returned.
     Complete,
-    /// The dump was given up, because keys changed faster than their records were taken.
+    /// The dump was cancelled, because writes buffered old values faster than the caller consumed
+    /// them.
     Outrun,
 }
 
@@ -70,19 +71,21 @@ pub(super) struct Dump {
 
 #[derive(Debug)]
 struct Walk {
-    /// The database that the keys were in.
+    /// The keys' database number when the dump began.
     database: u32,
     table: Table,
     frontier: Frontier,
-    /// The records that are begun, and go out in this order. The walk waits for them.
+    /// The unfinished records of large values, in output order. The table scan pauses until they
+    /// are complete.
     large: VecDeque<Large>,
 }
 
-/// Where the keys of a walk are now.
+/// The current location of a table that is being dumped. `SWAPDB` and flushes change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Table {
     Database(u32),
-    /// A flushed database, identified by [`Database::flush`]. A snapshot that also needs it holds it.
+    /// A flushed database, identified by [`Database::flush`]. If the running snapshot needs it too,
+    /// the snapshot owns it.
     Flushed(u64),
 }
 
@@ -94,7 +97,7 @@ pub(super) struct Flushed {
     kept: Vec<Database>,
 }
 
-/// Records that were not taken yet.
+/// Encoded RDB records that `advance_dump` has not returned yet.
 #[derive(Debug)]
 struct Backlog {
     terms: Terms,
@@ -139,7 +142,8 @@ impl Keyspace {
         });
     }
 
-    /// Hands out some more records, and those that had to be written ahead.
+    /// Returns the next RDB records, including those of keys that changed before the dump reached
+    /// them.
     pub fn advance_dump(&mut self, reader: &DumpReader) -> (Vec<Records>, DumpProgress) {
         let is_meant = |dump: &Dump| dump.reader.as_ptr() == Arc::as_ptr(&reader.0);
         let Some(at) = self.dumps.iter().position(is_meant) else {
@@ -154,7 +158,7 @@ impl Keyspace {
         (records, progress)
     }
 
-    /// Frees what is kept for dumps that were given up.
+    /// Frees the buffers and flushed databases of cancelled dumps.
     pub fn end_abandoned_dumps(&mut self) {
         self.forget_abandoned_dumps();
         for database in core::mem::take(&mut self.flushed.kept) {
@@ -189,7 +193,7 @@ impl Keyspace {
         }
     }
 
-    /// To be called before the entry at `place` is changed.
+    /// Lets running RDB dumps save the entry at `place`. Must be called before the entry changes.
     #[cold]
     pub(super) fn preserve_for_dumps(&mut self, hash: u64, place: Place) {
         if let Some(entry) = self.table.get_mut(place) {
@@ -202,7 +206,7 @@ impl Keyspace {
         self.forget_abandoned_dumps();
     }
 
-    /// To be called with an entry that has left the table.
+    /// Lets running RDB dumps save an entry that was just removed from the table.
     #[cold]
     pub(super) fn unlink_from_dumps(&mut self, hash: u64, entry: &mut Entry) {
         for (walk, backlog) in walks_of(&mut self.dumps, self.database) {
@@ -213,7 +217,7 @@ impl Keyspace {
         self.forget_abandoned_dumps();
     }
 
-    /// To be called before an entry is added.
+    /// Excludes a new key from running RDB dumps. Must be called before the key is inserted.
     #[cold]
     pub(super) fn leave_out_of_dumps(&mut self, hash: u64, key: &[u8]) {
         for (walk, _) in walks_of(&mut self.dumps, self.database) {
@@ -221,7 +225,8 @@ impl Keyspace {
         }
     }
 
-    /// To be called with what the database `number` held, when it is flushed.
+    /// Redirects running RDB dumps of database `number` to `database`, which holds its keys after a
+    /// flush.
     pub(super) fn note_flush_for_dumps(&mut self, number: u32, database: &mut Database) {
         self.flushed.count += 1;
         database.flush = self.flushed.count;
@@ -230,7 +235,7 @@ impl Keyspace {
         }
     }
 
-    /// Two databases get each other's keys.
+    /// Redirects running RDB dumps when two databases are swapped.
     pub(super) fn note_exchange_for_dumps(&mut self, one: u32, other: u32) {
         for walk in all_walks(&mut self.dumps) {
             if walk.is_in(one) {
@@ -241,7 +246,7 @@ impl Keyspace {
         }
     }
 
-    /// Keeps a flushed database that a dump needs, and gives any other back.
+    /// Retains a flushed database if a dump still needs it. Otherwise returns it to the caller.
     pub(super) fn keep_for_dumps(&mut self, database: Box<Database>) -> Option<Box<Database>> {
         if all_walks(&mut self.dumps).all(|walk| walk.table != Table::Flushed(database.flush)) {
             return Some(database);
@@ -292,7 +297,7 @@ impl Walk {
         self.table == Table::Database(database)
     }
 
-    /// Writes an entry, or begins to.
+    /// Encodes an entry, or queues it for incremental encoding if it is large.
     fn write(&mut self, entry: &mut Entry, backlog: &mut Backlog) {
         match Large::begin(self.database, entry, backlog) {
             Some(large) => self.large.push_back(large),
@@ -300,9 +305,10 @@ impl Walk {
         }
     }
 
-    /// Writes some entries, or begins to; says whether they were the last.
+    /// Encodes or queues the next few entries. Returns whether the end of the table was reached.
     fn step(&mut self, keyspace: &mut Keyspace, backlog: &mut Backlog) -> bool {
-        // Simulations let small values count as large, and want small steps as well.
+        // Simulations lower `large_value_bytes` to exercise incremental writing, so use it to
+        // shorten the steps as well.
         let count = ENTRIES_PER_STEP.min(keyspace.large_value_bytes);
         let Some(table) = keyspace.walked_table(self.table) else {
             debug_assert!(

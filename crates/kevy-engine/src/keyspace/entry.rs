@@ -1,4 +1,4 @@
-//! One key and what it holds, in few bytes.
+//! The compact representation of a key and its value.
 
 use super::access;
 use super::blob::Blob;
@@ -27,7 +27,7 @@ pub(super) const TABLE_SHARE_BYTES: usize = 21;
 pub enum Encoding {
     /// A string that is a 64-bit integer in its canonical form.
     Int,
-    /// A string of at most 44 bytes, set whole.
+    /// A string of at most 44 bytes that has not been edited in place.
     Embstr,
     /// Any other string.
     Raw,
@@ -46,7 +46,7 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// What Redis chooses for a string that is set whole.
+    /// The encoding that Redis chooses for a string stored by `SET`.
     pub fn of_string(value: &[u8]) -> Self {
         if value.len() > EMBSTR_LIMIT_BYTES {
             Self::Raw
@@ -73,10 +73,10 @@ impl Encoding {
     }
 }
 
-/// One key and what it holds: 16 bytes and what they point to.
+/// A key and its value. The entry takes 16 bytes in the table, and points to the data on the heap.
 #[derive(Clone, Debug)]
 pub enum Entry {
-    /// A string that was set whole, or is large.
+    /// A string that has not been edited in place, or any large string.
     String(Blob),
     /// Everything else, which grows in place.
     Object(Box<Object>),
@@ -85,7 +85,8 @@ pub enum Entry {
 /// A value that grows in place.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// A string that `APPEND`, `SETRANGE` or `SETBIT` made, until it is large.
+    /// A string edited by `APPEND`, `SETRANGE` or `SETBIT`. It becomes an [`Entry::String`] once it
+    /// is large.
     String(Vec<u8>),
     /// A list.
     List(Box<List>),
@@ -99,7 +100,7 @@ pub enum Value {
     Stream(Box<Stream>),
 }
 
-/// A borrowed [`Value`], wherever it lies.
+/// A borrowed view of a [`Value`], independent of how its object stores it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ValueRef<'a> {
     String(&'a Vec<u8>),
@@ -124,7 +125,8 @@ impl<'a> From<&'a Value> for ValueRef<'a> {
     }
 }
 
-/// Calls a method of [`Collection`] on whatever collection `$value`, a [`Value`] or a [`ValueRef`], is; a string gives `$string`.
+/// Evaluates `$call` on the [`Collection`] in `$value`, which is a [`Value`] or a [`ValueRef`]. For
+/// a string, evaluates `$string`.
 macro_rules! on_collection {
     ($kind:ident: $value:expr, $bytes:ident => $string:expr, $found:ident => $call:expr) => {
         match $value {
@@ -161,12 +163,12 @@ impl Value {
         ValueRef::from(self).type_name()
     }
 
-    /// How it is stored.
+    /// The encoding that `OBJECT ENCODING` reports.
     pub fn encoding(&self) -> Encoding {
         ValueRef::from(self).encoding()
     }
 
-    /// Bytes it holds on the heap, an estimate.
+    /// The estimated heap usage of the value.
     pub(super) fn heap_bytes(&self) -> usize {
         on_collection!(Self: self, bytes => allocated(bytes.capacity()), found => found.heap_bytes())
     }
@@ -219,7 +221,8 @@ impl Entry {
         }
     }
 
-    /// Replies with the string. A long one is not copied if the encoder takes attachments.
+    /// Replies with the string. A long string is shared instead of copied, if the encoder supports
+    /// that.
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if it is no string; nothing is written then.
@@ -259,12 +262,14 @@ impl Entry {
         }
     }
 
-    /// Seconds since the last access; means something under [`AccessTracking::Lru`](super::AccessTracking::Lru).
+    /// Seconds since the last access. Valid only under
+    /// [`AccessTracking::Lru`](super::AccessTracking::Lru).
     pub fn idle_seconds(&self, now: Now) -> u32 {
         access::idle_seconds(self.clock(), now.unix)
     }
 
-    /// The logarithmic access counter with the default decay; means something under [`AccessTracking::Lfu`](super::AccessTracking::Lfu).
+    /// The logarithmic access counter with the default decay. Valid only under
+    /// [`AccessTracking::Lfu`](super::AccessTracking::Lfu).
     pub fn frequency(&self, now: Now) -> u8 {
         access::frequency(self.clock(), now.unix)
     }
@@ -287,7 +292,7 @@ impl Entry {
         }
     }
 
-    /// Moves those of its allocations that lie on sparse pages.
+    /// Defragments the entry by moving its allocations off sparsely used pages.
     #[inline]
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) {
         match self {
@@ -307,12 +312,13 @@ impl Entry {
         self.emit_creation(effects);
     }
 
-    /// Emits the effects that rebuild this entry where its key does not exist.
+    /// Emits the effects that rebuild this entry, assuming that its key does not exist.
     pub(super) fn emit_creation(&self, effects: &mut Effects) {
         let mut digits = itoa::Buffer::new();
         let deadline = self.deadline_ms().map(|at| digits.format(at).as_bytes());
         match self.string() {
-            // `SET` alone would make a short string compact again.
+            // `SET` alone would encode a short string as `embstr` or `int`. `APPEND` preserves the
+            // `raw` encoding.
             Ok(value) if self.encoding() == Encoding::Raw && value.len() <= EMBSTR_LIMIT_BYTES => {
                 emit_set(effects, self.key(), b"", deadline);
                 effects.emit(&[b"APPEND", self.key(), value]);
@@ -330,7 +336,7 @@ impl Entry {
         }
     }
 
-    /// When the first part of the value expires: a hash's earliest field deadline.
+    /// The earliest field deadline, if the value is a hash with expiring fields.
     #[inline]
     pub(super) fn part_deadline_ms(&self) -> Option<i64> {
         match self {
@@ -381,14 +387,14 @@ impl Entry {
         self
     }
 
-    /// Whether the entry is a string in one allocation with its key. Nothing needs such an entry
-    /// once it is replaced.
+    /// Whether the entry is a string in one allocation with its key. Such an entry can be freed as
+    /// soon as it is replaced.
     #[inline]
     pub(super) fn is_short_string(&self) -> bool {
         matches!(self, Self::String(blob) if blob.as_long().is_none())
     }
 
-    /// The value, if it can be written in pieces.
+    /// The value, if it supports incremental serialization.
     pub(crate) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
         match self {
             Self::Object(object) => object.value_mut()?.capturable(),
@@ -403,7 +409,7 @@ impl Entry {
         }
     }
 
-    /// Whether the value is more than a piece of `piece_bytes`, and can be cut.
+    /// Whether the value is larger than `piece_bytes` and can be serialized incrementally.
     pub(super) fn has_pieces(&mut self, piece_bytes: usize) -> bool {
         self.memory_bytes() > piece_bytes && self.capturable().is_some()
     }

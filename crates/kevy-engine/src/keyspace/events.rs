@@ -8,12 +8,12 @@ use kevy_proto::number::parse_i64;
 use kevy_proto::resp::Args;
 
 impl Keyspace {
-    /// Chooses which events are noted from now on.
+    /// Sets the classes of keyspace events to record.
     pub fn want_events(&mut self, classes: EventClasses) {
         self.events.want(classes);
     }
 
-    /// Notes that something happened to `key`, if events of its class are wanted.
+    /// Queues a keyspace event for `key`, if its class is enabled.
     #[inline]
     pub fn note_event(&mut self, class: EventClasses, name: &'static str, key: &[u8]) {
         self.events.note(class, name, key);
@@ -41,7 +41,8 @@ impl Keyspace {
         }
     }
 
-    /// A replica begins to apply an entry. It takes no events before the end.
+    /// Marks the start of a replicated log entry. The replica must not drain the events until it
+    /// has applied the whole entry.
     #[doc(hidden)]
     #[inline]
     pub fn begin_entry(&mut self) {
@@ -63,18 +64,18 @@ impl Keyspace {
         is_label
     }
 
-    /// Whether there are events to take.
+    /// Whether any keyspace events are queued.
     #[inline]
     pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
-    /// Takes the events noted, in order.
+    /// Drains the queued keyspace events, in order.
     pub fn take_events(&mut self) -> Vec<Event> {
         self.events.take()
     }
 
-    /// Takes the events noted, each with its database.
+    /// Drains the queued keyspace events, each with its database.
     pub fn take_events_with_databases(&mut self) -> Vec<(u32, Event)> {
         self.events.take_with_databases()
     }

@@ -8,8 +8,8 @@ use crate::{Effects, EventClasses};
 pub(super) const DEFAULT_SAMPLES: u32 = 5;
 
 impl Keyspace {
-    /// Removes victims, each with its `DEL` effect, until they have freed the given number of
-    /// bytes. Returns how many.
+    /// Evicts `victims` until `bytes` bytes are freed, emitting a `DEL` for each. Returns the
+    /// number of keys evicted.
     pub fn evict_victims(&mut self, victims: &Victims, bytes: u64, effects: &mut Effects) -> usize {
         let keys = self.len();
         if let Some(tiny) = &mut self.tracker.tiny {
@@ -79,7 +79,8 @@ mod tests {
         }
     }
 
-    /// Keys `0..100`, of which the even ones have an expiry (later for larger ones); those from 50 on were used last.
+    /// A keyspace with the keys `0..100`. Even keys have deadlines, in ascending order. Keys from
+    /// 50 on were used most recently.
     fn filled(policy: EvictionPolicy) -> Keyspace {
         let mut effects = Effects::off();
         let mut keyspace = Keyspace::new(7);
@@ -132,7 +133,7 @@ mod tests {
         }
     }
 
-    /// Sets keys `{prefix}{n}` at a second.
+    /// Sets `count` keys named `{prefix}{n}` at the time `seconds`.
     fn fill(keyspace: &mut Keyspace, prefix: &str, count: usize, expiry: Expiry, seconds: i64) {
         for n in 0..count {
             let key = alloc::format!("{prefix}{n}");
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_keys_stay_however_few_keys_have_a_deadline() {
+    fn volatile_lru_spares_hot_keys_even_when_few_keys_have_a_deadline() {
         let until = |seconds: i64| Expiry::At(UnixMillis(seconds * 1000));
         for (lasting, scale) in [(0, 1), (3_000, 1), (60_000, 1), (60_000, 10)] {
             let mut keyspace = Keyspace::new(7);
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_outweighs_only_a_small_difference_in_idle_time() {
+    fn lru_evicts_a_larger_key_first_only_if_idle_times_are_close() {
         for (large_at, small_left) in [(-70, 32), (-55, 0)] {
             let (mut keyspace, policy) = (Keyspace::new(7), EvictionPolicy::AllKeysLru);
             fill(&mut keyspace, "small", 32, Expiry::Never, -91);
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_cache_does_not_prefer_its_newest_key_among_equal_victims() {
+    fn a_small_cache_does_not_keep_evicting_its_newest_key_when_ranks_are_equal() {
         for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
             let mut keyspace = Keyspace::new(7);
             keyspace.track_access_for(policy);
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_leaves_keys_that_were_used_twice_under_tiny_lfu() {
+    fn tiny_lfu_keeps_reused_keys_during_a_flood_of_single_use_keys() {
         let (mut keyspace, policy, mut age) = (Keyspace::new(7), EvictionPolicy::AllKeysLfu, 0);
         keyspace.track_access_for(policy);
         keyspace.set_tiny_lfu(true);

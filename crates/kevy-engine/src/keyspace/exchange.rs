@@ -1,9 +1,10 @@
-//! A keyspace's keys, exchanged as a whole for others that were put together beside it.
+//! Replaces all keys of a keyspace at once with keys that were loaded into a second keyspace.
 
 use super::Keyspace;
 
 impl Keyspace {
-    /// An empty keyspace that hashes and stores as this one does, to be filled and given to [`Keyspace::exchange_keys`].
+    /// An empty keyspace with the same hash seed and encoding settings, to be filled and passed to
+    /// [`Keyspace::exchange_keys`].
     #[must_use]
     pub fn empty_twin(&self) -> Self {
         let mut twin = Self::with_partition(self.seed, self.partition);
@@ -14,8 +15,8 @@ impl Keyspace {
         twin
     }
 
-    /// Takes the keys of a twin in the place of its own. The switches, the counters and the random choices stay; a snapshot that
-    /// is being taken is given up.
+    /// Replaces all keys with those of `twin`. Settings, statistics and the random generator are
+    /// unchanged. A running snapshot is cancelled.
     pub fn exchange_keys(&mut self, mut twin: Self) {
         debug_assert_eq!(self.seed, twin.seed, "a twin hashes alike");
         self.discard_all();

@@ -1,4 +1,4 @@
-//! Absolute deadlines, in their order: which keys go next, and when.
+//! Key expiry, driven by an ordered index of absolute deadlines.
 
 use super::{Entry, HIDDEN_AT, Keyspace, is_due};
 use crate::deadline_index::{DeadlineIndex, Record};
@@ -13,7 +13,7 @@ use kevy_proto::time::{Now, UnixMillis};
 pub enum Expiry {
     /// The key stays for ever (plain `SET`).
     Never,
-    /// What was, stays (`SET .. KEEPTTL`, `APPEND`).
+    /// The key keeps its current expiry (`SET .. KEEPTTL`, `APPEND`).
     Keep,
     /// The key expires at this moment.
     At(UnixMillis),
@@ -27,8 +27,8 @@ pub enum ExpiryMode {
     Remove,
     /// Hides them from readers and waits for the primary's `DEL` (a replica answering clients).
     Hide,
-    /// Sees them as if their time had not come (applying a log or a primary's effects: what was alive when an effect was
-    /// made must be alive when it is applied).
+    /// Treats them as unexpired. Used when applying a log or a primary's effects: a key that was
+    /// alive when an effect was emitted must be alive when it is applied.
     Ignore,
 }
 
@@ -37,13 +37,13 @@ pub enum ExpiryMode {
 pub(super) struct Deadlines {
     /// Invariant: together with `parked`, it has one record for each entry that has a deadline.
     order: DeadlineIndex,
-    /// Expired deadlines of foreign keys. They stay here so that they do not block the front of
-    /// `order`.
+    /// Expired deadlines of keys that only another node may delete. They are moved here so that
+    /// they do not block the front of `order`.
     parked: DeadlineIndex,
     len: usize,
     /// The sum of all deadlines, for their average.
     sum: i128,
-    /// How many of the deadlines only hide a value that is still being transferred.
+    /// How many deadlines equal `HIDDEN_AT`, which hides a partly transferred value from clients.
     hidden: usize,
 }
 
@@ -114,7 +114,7 @@ impl Deadlines {
         self.hidden
     }
 
-    /// How many of the hidden values have parts with a deadline.
+    /// Counts the partly transferred hashes, hidden from clients, that have expiring fields.
     pub(super) fn hidden_with_part_deadlines(&self, table: &SegmentedTable<Entry>) -> usize {
         let both = [&self.order, &self.parked].into_iter();
         let hidden = both.flat_map(|index| index.within(HIDDEN_AT.0..HIDDEN_AT.0 + 1));
@@ -124,7 +124,7 @@ impl Deadlines {
             .count()
     }
 
-    /// The earliest first, without the parked ones.
+    /// Iterates over the deadlines, earliest first, except those in `parked`.
     pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
         self.order.iter()
     }
@@ -136,8 +136,8 @@ impl Deadlines {
 }
 
 impl Keyspace {
-    /// Removes keys that have expired, then fields of hashes that have expired, the earliest first, at most `budget` of
-    /// them together, each with its `DEL` or `HDEL` effect. Says whether more are due.
+    /// Removes expired keys and then expired hash fields, earliest first and at most `budget` in
+    /// total. Emits a `DEL` or `HDEL` for each. Returns whether more are due.
     pub fn expire_due(&mut self, now: Now, budget: usize, effects: &mut Effects) -> bool {
         if !self.expires_actively() {
             return false;
@@ -211,7 +211,7 @@ impl Keyspace {
         Deadlines::average_ttl_ms(self.tables().map(|(.., deadlines)| deadlines), now)
     }
 
-    /// Switches active expiry (`DEBUG SET-ACTIVE-EXPIRE`); lazy expiry goes on.
+    /// Turns active expiry on or off (`DEBUG SET-ACTIVE-EXPIRE`). Lazy expiry is unaffected.
     pub fn set_active_expire(&mut self, on: bool) {
         self.active_expire = on;
     }
@@ -230,7 +230,8 @@ impl Keyspace {
         self.active_expire && self.expiry_mode == ExpiryMode::Remove
     }
 
-    /// The hash and the place of an entry that has `record` and is not foreign.
+    /// Finds the hash and place of an entry that matches `record`, ignoring keys that another node
+    /// owns.
     pub(super) fn find_own(
         &self,
         record: Record,
@@ -252,31 +253,33 @@ impl Keyspace {
         }
     }
 
-    /// Removes the expired keys among `met`, if this keyspace expires keys. The iteration that found them could not.
+    /// Lazily expires the keys in `met`, which a scan found but could not remove while it borrowed
+    /// the table.
     pub(crate) fn expire_found(&mut self, met: &[Vec<u8>], now: Now, effects: &mut Effects) {
         for key in met {
             self.is_alive(key, now, effects);
         }
     }
 
-    /// Whether a reader may see `key`, removing it if its time has come; neither counts nor notes it.
+    /// Whether `key` exists and is unexpired, expiring it lazily if needed. Counts no keyspace hit
+    /// or miss, and does not update LRU or LFU data.
     pub fn is_alive(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> bool {
         self.visible(key, now, effects).is_some()
     }
 
-    /// Whether a walk should pass over `entry`.
+    /// Whether a scan must skip `entry` because it has expired.
     pub(crate) fn is_hidden(&self, entry: &Entry, now: Now) -> bool {
         self.expiry_mode != ExpiryMode::Ignore && is_due(entry, now)
     }
 
-    /// Notes that the deadline of the entry with `hash` has changed.
+    /// Updates the deadline index after the deadline of the entry with `hash` has changed.
     pub(super) fn deadline_changed(&mut self, hash: u64, before: Option<i64>, after: Option<i64>) {
         if before != after {
             self.deadlines.change(hash, before, after);
         }
     }
 
-    /// Notes that the earliest deadline of its parts has changed.
+    /// Updates the index of field deadlines after an entry's earliest field deadline has changed.
     #[inline]
     pub(super) fn part_deadline_changed(
         &mut self,

@@ -1,13 +1,15 @@
-//! Keys that another node writes. This keyspace holds a copy of them, so it must not expire, evict or flush them by itself.
+//! Foreign keys: keys that another node owns and replicates to this one. This keyspace must not
+//! expire, evict or flush them by itself.
 
 use super::{ExpiryMode, Keyspace};
 use crate::Effects;
 use alloc::vec::Vec;
 
-/// Which keys are foreign, by the longest matching prefix. A key that matches none is not.
+/// Prefix rules that decide which keys another node owns. The longest matching prefix wins, and a
+/// key that matches none is local.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignKeys {
-    /// Longest first.
+    /// Each prefix and whether its keys are foreign, longest prefix first.
     pub(super) prefixes: Vec<(Vec<u8>, bool)>,
 }
 
@@ -26,7 +28,8 @@ impl ForeignKeys {
         found.is_some_and(|(_, is_foreign)| *is_foreign)
     }
 
-    /// The prefixes, and the empty one. Every key is treated as the longest of these that it begins with.
+    /// Iterates over all prefixes, followed by the empty prefix, which stands for the keys that
+    /// match no other.
     pub(super) fn stems(&self) -> impl Iterator<Item = &[u8]> {
         self.prefixes
             .iter()
@@ -38,7 +41,8 @@ impl ForeignKeys {
         self.prefixes.len()
     }
 
-    /// The number of the key's prefix, or the number of prefixes.
+    /// The index of the longest prefix that matches `key`, or the number of prefixes if none
+    /// matches.
     pub(super) fn position(&self, key: &[u8]) -> usize {
         let others = self.prefixes.iter();
         others
@@ -52,7 +56,8 @@ impl ForeignKeys {
 }
 
 impl Keyspace {
-    /// Chooses the keys that are hidden once they expire but not removed, and that eviction and `FLUSHALL` leave alone.
+    /// Sets which keys other nodes own. Such keys are hidden but not removed when they expire, and
+    /// eviction and `FLUSHALL` skip them.
     pub fn set_foreign_keys(&mut self, foreign: ForeignKeys) {
         self.settle_shares(0);
         let former = core::mem::replace(&mut self.foreign, foreign).prefixes;
@@ -76,12 +81,13 @@ impl Keyspace {
         self.foreign.contains(key)
     }
 
-    /// Whether a command on whole databases must leave foreign keys alone. A log is replayed as it was written.
+    /// Whether flushes and `SWAPDB` must skip the keys that other nodes own. During log replay they
+    /// apply to all keys, as logged.
     fn spares_foreign(&self) -> bool {
         !self.foreign.prefixes.is_empty() && self.expiry_mode != ExpiryMode::Ignore
     }
 
-    /// Removes all keys that are not foreign, and emits that.
+    /// Removes all keys except those that other nodes own, and emits the effects.
     pub(crate) fn flush(&mut self, effects: &mut Effects) {
         if self.spares_foreign() {
             return self.flush_except(&self.foreign.clone(), None, effects);
@@ -100,7 +106,7 @@ impl Keyspace {
         effects.in_database(selected, |effects| effects.emit(&[b"FLUSHDB"]));
     }
 
-    /// Exchanges the keys of two databases that are not foreign, and emits that.
+    /// Swaps two databases, except for the keys that other nodes own, and emits the effects.
     pub(crate) fn swap_databases(&mut self, pair: [u32; 2], effects: &mut Effects) {
         if self.spares_foreign() {
             return self.swap_except(&self.foreign.clone(), pair, effects);
@@ -114,7 +120,8 @@ impl Keyspace {
         });
     }
 
-    /// Moves each key of two databases that `selects` accepts to the other, and emits that key by key.
+    /// Swaps the keys that `selects` accepts between two databases, and emits effects for each
+    /// moved key.
     pub fn swap_keys(
         &mut self,
         [one, other]: [u32; 2],
@@ -150,7 +157,8 @@ mod tests {
         }
     }
 
-    /// `a:1` is foreign and expires first; `a:own:1` is not.
+    /// A keyspace in which another node owns `a:1`, which expires first, and this node owns
+    /// `a:own:1`.
     fn keyspace() -> Keyspace {
         let mut keyspace = Keyspace::new(1);
         let prefixes = [(b"a:".to_vec(), true), (b"a:own:".to_vec(), false)];
@@ -179,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn eviction_and_flushing_leave_foreign_keys() {
+    fn eviction_and_flushing_skip_keys_owned_by_another_node() {
         for policy in [
             EvictionPolicy::AllKeysLru,
             EvictionPolicy::AllKeysRandom,

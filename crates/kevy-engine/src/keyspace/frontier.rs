@@ -1,10 +1,13 @@
-//! The copy-on-write walk under [snapshots](super::snapshot) and [dumps](super::dump): it decides when each key that a table
-//! had at one moment is written, exactly once. They decide how.
+//! The copy-on-write table walk that [snapshots](super::snapshot) and [dumps](super::dump) share.
+//! It ensures that each key that existed at the start is written exactly once. The caller chooses
+//! the format.
 //!
-//! The walk goes in the order of hashes. An entry ahead of it that is about to change is written first, and a new one is skipped.
-//! So its memory grows with the keys touched ahead of it, not with the table.
+//! The walk proceeds in hash order. An entry that it has not reached is written early if it is
+//! about to change, and a new entry is skipped. So memory use grows with the keys changed ahead of
+//! the walk, not with the table.
 //!
-//! The full sync of a scope takes the same walk without copying: it streams the changes of the keys that the walk has passed.
+//! The full sync of a scope (a key prefix) uses the same walk without copy-on-write: it streams the
+//! changes to keys that were already visited.
 
 use super::{Entry, Keyspace};
 use crate::segmented::{POSITIONS, SegmentedTable, position};
@@ -12,12 +15,13 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-/// Divides a table's keys into those that are written and those that are not.
+/// A cursor that divides a table's keys into those already serialized and those still to come.
 #[derive(Debug)]
 pub struct Frontier {
-    /// The position that the walk comes to next.
+    /// The next scan position to visit.
     next: u64,
-    /// Keys from `next` on that are written already, or younger than the walk. Each is in the table.
+    /// Keys from `next` on that were written early or created after the walk began. All of them are
+    /// still in the table.
     skipped: SegmentedTable<Box<[u8]>>,
 }
 
@@ -31,12 +35,13 @@ impl Frontier {
         }
     }
 
-    /// Whether all keys were passed.
+    /// Whether all keys have been visited.
     pub fn is_at_end(&self) -> bool {
         self.next == POSITIONS
     }
 
-    /// Takes a key that is about to be changed or added out of the walk. True if the walk would have met it.
+    /// Excludes a key that is about to be changed or added from the walk. Returns whether the walk
+    /// would still have visited it.
     #[cold]
     pub(super) fn skip(&mut self, hash: u64, key: &[u8]) -> bool {
         if position(hash) >= self.next
@@ -48,12 +53,14 @@ impl Frontier {
         false
     }
 
-    /// A key has left the table. True if its entry is still to be written.
+    /// Handles the removal of a key from the table. Returns whether the caller must still serialize
+    /// its entry.
     pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
         position(hash) >= self.next && self.skipped.remove_by_key(key).is_none()
     }
 
-    /// Passes about `count` entries, and calls `write` with those that are due. It can end the step after any of them.
+    /// Advances over about `count` entries, and calls `write` for each that is not in `skipped`.
+    /// `write` may break to end the step early.
     pub(super) fn advance(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -66,8 +73,8 @@ impl Frontier {
         }
     }
 
-    /// As `advance`, up to the end of a segment. Each step hashes and sorts all keys of its
-    /// segments, however few it passes.
+    /// Like `advance`, but continues to the end of the table segment, because even a short step
+    /// must hash and sort all of a segment's keys.
     pub(super) fn advance_segment(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -80,8 +87,9 @@ impl Frontier {
         }
     }
 
-    /// Passes a whole segment in the order of its keys, if the walk is at its start and `fits` accepts it. Returns whether it did.
-    /// Similar keys have similar values, which compress better and load faster side by side.
+    /// Writes a whole table segment in key order, if the walk is at its start and `fits` accepts
+    /// it. Returns whether it did. Similar keys have similar values, which compress better and load
+    /// faster side by side.
     pub(super) fn advance_sorted(
         &mut self,
         table: &SegmentedTable<Entry>,
@@ -142,12 +150,13 @@ fn sort_key(key: &[u8]) -> u128 {
 
 #[doc(hidden)]
 impl Keyspace {
-    /// Begins a walk that meets each key as it is by then.
+    /// Begins an incremental scan without copy-on-write: each key is seen in its state at the time
+    /// of the visit.
     pub fn begin_walk(&self) -> Frontier {
         Frontier::new(&self.table)
     }
 
-    /// Passes about `count` keys of the selected database, or until `visit` breaks.
+    /// Visits about `count` more keys of the selected database, stopping early if `visit` breaks.
     pub fn advance_walk(
         &self,
         walk: &mut Frontier,
@@ -157,7 +166,7 @@ impl Keyspace {
         walk.advance(&self.table, count, visit);
     }
 
-    /// Whether the walk has passed the place of `key`, whether or not it was there.
+    /// Whether the walk has passed the scan position of `key`. The key need not exist.
     pub fn has_passed(&self, walk: &Frontier, key: &[u8]) -> bool {
         self.scan_position(key) < walk.next || walk.skipped.place_of(key).1.is_some()
     }

@@ -1,4 +1,5 @@
-//! Removed values that take long to free. The keyspace hands them to its host, which may free them on another thread.
+//! Lazy freeing: large deleted values are handed to the keyspace's owner, which may free them on
+//! another thread.
 
 use super::databases::Database;
 use super::{Entry, Keyspace};
@@ -7,13 +8,14 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
 
-/// From this size on a value is large: too slow to free, or to write as effects, in passing.
+/// Values of at least this size are too slow to free or serialize inline, during a command.
 pub(crate) const LARGE_VALUE_BYTES: usize = 16 * 1024;
-/// By how much the garbage that was not taken yet may exceed what the keyspace held when it began to collect. A script that
-/// builds and deletes values in a loop frees the rest itself.
+/// Values queued for freeing may total the keyspace's size when the queue was last empty, plus this
+/// much. Further values are freed inline, which bounds the memory of a script that builds and
+/// deletes values in a loop.
 const GARBAGE_SLACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Memory that is of no more use. Dropping this frees it.
+/// A deleted value or flushed database. Dropping it frees the memory.
 #[derive(Debug)]
 pub struct Garbage(Content);
 
@@ -33,12 +35,12 @@ impl Garbage {
     }
 }
 
-/// The garbage of a keyspace.
+/// The queue of deleted values that wait to be freed.
 #[derive(Debug, Default)]
 pub(super) struct Bin {
     is_wanted: bool,
     garbage: Vec<Garbage>,
-    /// How many more bytes the bin accepts, unless it is empty.
+    /// How many more bytes the queue accepts. Recomputed when a value is added to an empty queue.
     room_bytes: usize,
 }
 
@@ -54,19 +56,20 @@ impl Keyspace {
         !self.bin.garbage.is_empty()
     }
 
-    /// Takes the large values that were removed. They no longer count in [`Keyspace::used_bytes`].
+    /// Drains the large deleted values for the caller to free. They no longer count in
+    /// [`Keyspace::used_bytes`].
     pub fn take_garbage(&mut self) -> Vec<Garbage> {
         take(&mut self.bin.garbage)
     }
 
-    /// Removes the entry at `place` for good; says whether there was one.
+    /// Deletes the entry at `place`. Returns whether there was one.
     #[inline]
     pub(super) fn discard_at(&mut self, hash: u64, place: Place) -> bool {
         let entry = self.unlink(hash, place);
         entry.map(|entry| self.discard(entry)).is_some()
     }
 
-    /// Disposes of an entry that has left the table.
+    /// Frees a removed entry, unless a running snapshot or RDB dump still needs it.
     #[inline]
     pub(super) fn discard(&mut self, entry: Entry) {
         let mut entry = Some(entry);
@@ -83,7 +86,7 @@ impl Keyspace {
         }
     }
 
-    /// Frees an entry that nothing needs any more, now or later.
+    /// Frees an unneeded entry, or queues it for lazy freeing if it is large.
     pub(super) fn throw_away(&mut self, entry: Entry) {
         let bytes = entry.memory_bytes();
         // A string is freed at once, since it is a single allocation whatever its size.
@@ -92,7 +95,8 @@ impl Keyspace {
         }
     }
 
-    /// Frees a database that nothing needs any more, now or later.
+    /// Frees a flushed database, or queues it for lazy freeing if it is large. An RDB dump that
+    /// still needs it retains it instead.
     pub(super) fn throw_away_database(&mut self, database: Box<Database>) {
         let Some(database) = self.keep_for_dumps(database) else {
             return;

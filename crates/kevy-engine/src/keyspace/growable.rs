@@ -11,20 +11,21 @@ use kevy_proto::resp::ErrorReply;
 /// Up to this size a growing string doubles; beyond, it grows by an eighth.
 const DOUBLE_BELOW_BYTES: usize = 1 << 20;
 
-/// Write access to the bytes of one string; its encoding is raw from now on.
+/// Write access to the bytes of one string. The string's encoding becomes `raw`.
 #[derive(Debug)]
 pub struct StringMut<'a> {
     bytes: &'a mut Vec<u8>,
     /// The snapshots and transfers that are reading the string. Only a long string has any.
     captures: Option<&'a mut StringCaptures>,
     used_bytes: &'a mut usize,
-    /// What the allocation cost before the change.
+    /// The allocation's size before the change.
     cost_before: usize,
 }
 
 impl<'a> StringMut<'a> {
-    /// Access to the string of `entry`, whose memory counts in `used_bytes`. If it has to move, it gets room for `more_bytes`,
-    /// and becomes a long string if it then has `large_bytes`.
+    /// Opens the string of `entry` for writing, and accounts for its memory in `used_bytes`. If the
+    /// string must be reallocated, it gets room for `more_bytes` more. It becomes a `LongString` if
+    /// its new length reaches `large_bytes`.
     pub(super) fn new(
         entry: &'a mut Entry,
         used_bytes: &'a mut usize,
@@ -59,12 +60,13 @@ impl<'a> StringMut<'a> {
         self.bytes
     }
 
-    /// The bytes, to be changed where they stand.
+    /// The bytes, for editing in place.
     pub fn bytes_mut(&mut self) -> &mut [u8] {
         self.edit(&(0..self.bytes.len()))
     }
 
-    /// All bytes, of which only those in `changed` may be changed.
+    /// Returns the whole string, after saving the range `changed` for running snapshots. The caller
+    /// may modify only that range.
     pub(crate) fn edit(&mut self, changed: &Range<usize>) -> &mut [u8] {
         if let Some(captures) = &mut self.captures {
             captures.preserve(self.bytes, changed);
@@ -72,7 +74,7 @@ impl<'a> StringMut<'a> {
         self.bytes
     }
 
-    /// Makes room for exactly `length` bytes, if there is less and the memory is to be had.
+    /// Tries to grow the capacity to exactly `length` bytes. An allocation failure is ignored.
     pub(crate) fn reserve(&mut self, length: usize) {
         let more_bytes = length.saturating_sub(self.bytes.len());
         let _ = self.bytes.try_reserve_exact(more_bytes);
@@ -84,8 +86,8 @@ impl<'a> StringMut<'a> {
         self.bytes.extend_from_slice(more);
     }
 
-    /// Makes the string at least `length` bytes long by zeros at its end. The caller checked `length` against the
-    /// longest allowed string.
+    /// Pads the string with zeros to at least `length` bytes. The caller must have checked `length`
+    /// against the maximum string length.
     pub fn extend_to(&mut self, length: usize) {
         if length > self.bytes.len() {
             grow(self.bytes, length);
@@ -102,14 +104,15 @@ impl<'a> StringMut<'a> {
 }
 
 impl Drop for StringMut<'_> {
-    /// Keeps the keyspace's memory count right.
+    /// Updates the keyspace's memory usage for any change in capacity.
     fn drop(&mut self) {
         *self.used_bytes += allocated(self.bytes.capacity());
         *self.used_bytes -= self.cost_before;
     }
 }
 
-/// Gives the string of `entry` a form in which it can change in place. It will have `length` bytes.
+/// Converts the string of `entry` to a representation that can be edited in place. `length` is its
+/// length after the edit.
 fn make_growable(entry: &mut Entry, length: usize, is_large: bool) {
     let bytes = match entry {
         Entry::String(blob) => {

@@ -1,4 +1,4 @@
-//! One key, found once, to be read and then changed.
+//! A handle for reading and then changing a key with a single lookup.
 
 use super::blob::{Blob, Parts};
 use super::{Access, AccessTracking, Encoding, Entry, Expiry, Keyspace, StringMut, Value};
@@ -8,10 +8,11 @@ use crate::segmented::Place;
 use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::{Now, UnixMillis};
 
-/// About what a string takes beside its key and value.
+/// The approximate memory that a string entry takes in addition to its key and value.
 const STRING_OVERHEAD_BYTES: usize = 32;
 
-/// A key of a keyspace, present or not. Emits no effects: that is the command's business.
+/// A handle to a key that may or may not exist. Its methods emit no effects; the command must emit
+/// them.
 #[derive(Debug)]
 pub struct KeyAccess<'a> {
     keyspace: &'a mut Keyspace,
@@ -64,13 +65,14 @@ impl<'a> KeyAccess<'a> {
         self.entry()?.deadline()
     }
 
-    /// Sets a string whole, whatever the key held; allocates only if the size changes.
+    /// Replaces any value with a string. A string of the same size is overwritten in place where
+    /// possible.
     #[inline]
     pub fn set_string(&mut self, value: &[u8], expiry: Expiry) {
         self.set_encoded(value, Encoding::of_string(value), expiry);
     }
 
-    /// Sets a string whole in an encoding that Redis would not choose for it by itself (`INCRBYFLOAT`).
+    /// Like `set_string`, but with an explicit encoding, as `INCRBYFLOAT` needs to match Redis.
     #[inline]
     pub fn set_encoded(&mut self, value: &[u8], encoding: Encoding, expiry: Expiry) {
         let keyspace = &mut *self.keyspace;
@@ -101,7 +103,8 @@ impl<'a> KeyAccess<'a> {
             && blob.overwrite(parts)
         {
             if deadline != parts.deadline {
-                // A long string stays in place when it gains or loses its deadline.
+                // A long string can gain or lose its deadline in place, so account for its record
+                // in the deadline index here.
                 keyspace.used_bytes += usize::from(parts.deadline.is_some()) * RECORD_BYTES;
                 keyspace.used_bytes -= usize::from(deadline.is_some()) * RECORD_BYTES;
                 keyspace.deadline_changed(self.hash, deadline, parts.deadline);
@@ -143,8 +146,8 @@ impl<'a> KeyAccess<'a> {
         true
     }
 
-    /// Write access to a string's bytes, with room for `more_bytes` if it has to move; a missing key becomes an empty
-    /// string. From then on its encoding is raw.
+    /// Opens the string for writing and makes its encoding `raw`. A missing key becomes an empty
+    /// string. If the string must be reallocated, it gets room for `more_bytes` more.
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if the key holds something else.
@@ -161,7 +164,7 @@ impl<'a> KeyAccess<'a> {
         StringMut::new(entry, used_bytes, more_bytes, large_bytes)
     }
 
-    /// Notes when and how often the key was used before it came here (`RESTORE .. IDLETIME .. FREQ ..`).
+    /// Sets the key's idle time or access frequency (`RESTORE .. IDLETIME .. FREQ ..`).
     pub fn set_access(&mut self, idle_seconds: u32, frequency: Option<u8>) {
         let access = match self.keyspace.access_tracking() {
             AccessTracking::Lru => Access::Idle(idle_seconds),
@@ -175,13 +178,13 @@ impl<'a> KeyAccess<'a> {
         }
     }
 
-    /// Notes that something happened to the key, if events of its class are wanted.
+    /// Queues a keyspace event for the key, if its class is enabled.
     #[inline]
     pub fn note_event(&mut self, class: EventClasses, name: &'static str) {
         self.keyspace.note_event(class, name, self.key);
     }
 
-    /// Notes that the key was asked for, if it is not there.
+    /// Queues a `keymiss` event if the key does not exist.
     #[inline]
     pub(crate) fn note_miss(&mut self) {
         if self.place.is_none() {

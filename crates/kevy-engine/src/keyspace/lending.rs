@@ -1,24 +1,28 @@
-//! Entries that another keyspace borrows for one command. A snapshot that is writing one of them goes on afterwards.
+//! Moves entries temporarily to another shard's keyspace, for a command whose keys span shards. A
+//! snapshot that has partly written such an entry resumes when the entry returns.
 
 use super::{Detached, Entry, Keyspace};
 use alloc::boxed::Box;
 
-/// An entry on its way to the keyspace that borrows it.
+/// An entry that is lent to another shard's keyspace for one command.
 #[derive(Debug)]
 pub struct Loan {
     entry: Entry,
-    /// A snapshot or a dump of the owner needs the value, even if the command removes it.
+    /// Whether a snapshot or RDB dump on the owning shard needs the value, even if the command
+    /// deletes it.
     is_needed: bool,
 }
 
-/// What comes back of a key that was borrowed.
+/// The state of a lent key after the command: its current entry, and its deleted value if the owner
+/// still needs that.
 #[derive(Debug)]
 pub struct Returned {
     held: Option<Detached>,
     removed: Option<Entry>,
 }
 
-/// A borrowed key whose value is needed, and that value once it is removed.
+/// A borrowed key whose owner is still serializing it. If the command deletes the value, `removed`
+/// retains it.
 #[derive(Debug)]
 pub(super) struct Borrowed {
     key: Box<[u8]>,
@@ -26,7 +30,8 @@ pub(super) struct Borrowed {
 }
 
 impl Keyspace {
-    /// Takes an entry out until [`Keyspace::take_back`]. Nothing else may be done with this keyspace meanwhile but lending.
+    /// Removes an entry to lend it to another shard. Until [`Keyspace::take_back`], this keyspace
+    /// may only be used to lend more entries.
     pub fn lend(&mut self, key: &[u8]) -> Option<Loan> {
         let hash = self.table.hash(key);
         let place = self.find(hash, key)?;
@@ -37,7 +42,8 @@ impl Keyspace {
         Some(Loan { entry, is_needed })
     }
 
-    /// Puts in an entry of another keyspace. A command may change or remove it, but not rename it.
+    /// Inserts an entry borrowed from another keyspace. A command may change or remove it, but not
+    /// rename it.
     pub fn accept_loan(&mut self, Loan { entry, is_needed }: Loan) {
         if is_needed {
             self.borrowed.push(Borrowed {
@@ -48,7 +54,7 @@ impl Keyspace {
         self.insert(self.table.hash(entry.key()), entry);
     }
 
-    /// Takes out what a key of another keyspace holds now.
+    /// Removes a borrowed key after the command, so that it can be returned to its owner.
     pub fn give_back(&mut self, key: &[u8]) -> Returned {
         let at = self.borrowed.iter().position(|loan| *loan.key == *key);
         Returned {
@@ -57,7 +63,7 @@ impl Keyspace {
         }
     }
 
-    /// Puts in what was given back.
+    /// Reinserts a lent key, as returned by the borrower's [`Keyspace::give_back`].
     pub fn take_back(&mut self, returned: Returned) {
         if let Some(entry) = returned.removed {
             self.discard(entry);
@@ -67,7 +73,8 @@ impl Keyspace {
         }
     }
 
-    /// Keeps a removed entry that its owner needs, and gives any other back.
+    /// Retains a deleted, borrowed entry if its owning shard still needs it. Otherwise returns it
+    /// to the caller.
     pub(super) fn keep_for_lender(&mut self, entry: Entry) -> Option<Entry> {
         let mut borrowed = self.borrowed.iter_mut();
         let Some(of) = borrowed.find(|loan| loan.removed.is_none() && *loan.key == *entry.key())

@@ -13,10 +13,11 @@ const TICK_MS: i64 = 60_000 / TICKS_PER_MINUTE as i64;
 const MINUTE_SHIFT: u32 = 9;
 const MINUTE_MASK: u32 = CLOCK_MASK >> MINUTE_SHIFT;
 const HAS_HIGH_COUNT: u32 = 1 << 8;
-/// Idle ticks are capped here, since longer idle times show in the counter or the minutes.
+/// The cap on idle ticks. Longer idle times are reflected in the decayed counter or the idle
+/// minutes.
 const MOST_IDLE_TICKS: u32 = 2 * TICKS_PER_MINUTE;
 
-/// The clock of a key that is used now.
+/// Encodes the LFU counter and the current time as an access clock.
 #[inline]
 pub(super) fn pack(count: u8, now: UnixMillis) -> u32 {
     let (count, (minute, tick)) = (u32::from(count), minute_and_tick(now));
@@ -27,14 +28,14 @@ pub(super) fn pack(count: u8, now: UnixMillis) -> u32 {
     minute << MINUTE_SHIFT | low
 }
 
-/// A clock as of one moment.
+/// An LFU access clock, decoded relative to a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reading {
     /// The counter, less one for each decay period without an access.
     pub(super) count: u8,
-    /// How often the minute has changed since the last access.
+    /// The number of minute boundaries crossed since the last access.
     pub(super) idle_minutes: u32,
-    /// At most [`MOST_IDLE_TICKS`].
+    /// The idle time in sixteenths of a minute, at most [`MOST_IDLE_TICKS`].
     pub(super) idle_ticks: u8,
 }
 

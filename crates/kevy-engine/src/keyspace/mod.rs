@@ -4,8 +4,9 @@
 //! expiry); [`Keyspace::expire_due`] removes the rest in the order of their deadlines (active expiry). Each removal by
 //! expiry emits the effect `DEL key`; all other effects are the commands' business.
 //!
-//! A keyspace holds numbered databases. What concerns a key, and what walks, sees the one that is [selected](Keyspace::select).
-//! Sizes, expiry, eviction and snapshots cover all.
+//! A keyspace holds numbered databases. Key operations and scans use the
+//! [selected](Keyspace::select) database. Sizes, expiry, eviction and snapshots cover all
+//! databases.
 //!
 //! * Reading: [`Keyspace::lookup`], [`Keyspace::string`], [`Keyspace::peek`].
 //! * Changing: [`Keyspace::lookup_for_write`] gives a [`KeyAccess`]: one hash and one probe for reading and writing a key.
@@ -99,8 +100,8 @@ use snapshot::Snapshot;
 
 /// The longest string that a command may make unless it is set otherwise, in bytes: Redis's default `proto-max-bulk-len`.
 pub const LONGEST_STRING_BYTES: usize = 512 * 1024 * 1024;
-/// The longest string that a replayed effect may make, unless the limit for commands is higher.
-/// Effects may have been made under any limit.
+/// The maximum string length during replay, unless `proto-max-bulk-len` is higher. The log may have
+/// been written under a higher limit than the current one.
 const LONGEST_REPLAYED_BYTES: usize = 4 << 30;
 
 /// Counters of a keyspace since its start.
@@ -110,9 +111,9 @@ pub struct KeyspaceStats {
     pub hits: u64,
     /// Reads that did not.
     pub misses: u64,
-    /// Keys removed because their time had come.
+    /// Keys removed by expiry.
     pub expired: u64,
-    /// Fields of hashes removed because their time had come.
+    /// Hash fields removed by expiry.
     pub expired_fields: u64,
     /// Keys removed because memory was short.
     pub evicted: u64,
@@ -141,7 +142,7 @@ pub struct Keyspace {
     others: databases::Others,
     table: SegmentedTable<Entry>,
     deadlines: Deadlines,
-    /// The earliest deadline of a part of each value that has such parts.
+    /// The earliest field deadline of each hash that has expiring fields.
     part_deadlines: Deadlines,
     stats: KeyspaceStats,
     rng: Rng,
@@ -151,7 +152,7 @@ pub struct Keyspace {
     touching: bool,
     expiry_mode: ExpiryMode,
     foreign: ForeignKeys,
-    /// The usage per prefix. Set if `foreign` has prefixes.
+    /// Key counts and memory usage per key prefix. Present only if `foreign` has prefixes.
     shares: Option<Box<usage::Shares>>,
     active_expire: bool,
     /// The sum of the entries' [`Entry::memory_bytes`].
@@ -179,12 +180,13 @@ pub struct Keyspace {
 }
 
 impl Keyspace {
-    /// An empty keyspace that is alone. `seed` decides hashing and random choices: the same seed, the same behaviour.
+    /// Creates an empty, unsharded keyspace. `seed` determines hashing and all random choices, so
+    /// behaviour is reproducible.
     pub fn new(seed: u64) -> Self {
         Self::with_partition(seed, Partition::default())
     }
 
-    /// An empty keyspace that is one of several.
+    /// Creates an empty keyspace for one of several shards.
     pub fn with_partition(seed: u64, partition: Partition) -> Self {
         Self {
             database: 0,
@@ -226,7 +228,8 @@ impl Keyspace {
         }
     }
 
-    /// Reads a key: counts a hit or a miss and notes the access. The result borrows from the keyspace alone.
+    /// Reads a key, counts a keyspace hit or miss, and updates the key's LRU or LFU data. The
+    /// result borrows only from the keyspace.
     #[inline]
     pub fn lookup(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
         let place = self.counted(key, now, effects)?;
@@ -234,7 +237,8 @@ impl Keyspace {
         self.table.get(place)
     }
 
-    /// Looks at a key without noting the access, as `TTL`, `TYPE` and `EXISTS` do. Counts a hit or a miss.
+    /// Reads a key without updating its LRU or LFU data, as `TTL`, `TYPE` and `EXISTS` do. Counts a
+    /// keyspace hit or miss.
     pub fn peek(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<&Entry> {
         let place = self.counted(key, now, effects)?;
         self.table.get(place)
@@ -280,7 +284,8 @@ impl Keyspace {
         KeyAccess::new(self, key, hash, place, now)
     }
 
-    /// Sets a string whole, whatever the key held. Emits nothing but the removal of an expired predecessor.
+    /// Replaces any value at `key` with a string. The only effect emitted is a `DEL` if the old
+    /// value had expired.
     #[inline]
     pub fn set_string(
         &mut self,
@@ -314,8 +319,8 @@ impl Keyspace {
         place.is_some_and(|place| self.discard_at(hash, place))
     }
 
-    /// A key's deadline: `None` if there is no such key, `Some(None)` if it has none. Notes no
-    /// access.
+    /// A key's deadline: `None` if there is no such key, `Some(None)` if it never expires. Does not
+    /// update LRU or LFU data.
     pub fn expiry_of(
         &mut self,
         key: &[u8],
@@ -337,8 +342,8 @@ impl Keyspace {
             .set_expiry(deadline)
     }
 
-    /// Removes every key of every database. The switches, the counters and the hash function stay; a snapshot that is being taken is
-    /// given up.
+    /// Removes every key of every database, and cancels any running snapshot. Settings, statistics
+    /// and the hash seed are unchanged.
     pub fn clear(&mut self) {
         self.discard_all();
     }
@@ -371,12 +376,12 @@ impl Keyspace {
             + history.map_or(0, |history| history.memory_bytes())
     }
 
-    /// Which part of a larger keyspace this is.
+    /// This keyspace's shard index and the number of shards.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// Whether accesses are noted (`CLIENT NO-TOUCH`).
+    /// Sets whether accesses update the keys' LRU or LFU data (`CLIENT NO-TOUCH`).
     pub fn set_touching(&mut self, touching: bool) {
         self.touching = touching;
     }
@@ -389,18 +394,19 @@ impl Keyspace {
         }
     }
 
-    /// Holds effects to the limit for commands, as a fuzzer must.
+    /// Applies `proto-max-bulk-len` to replayed effects too, so that fuzzers do not allocate huge
+    /// strings.
     #[doc(hidden)]
     pub fn limit_replayed_strings(&mut self) {
         self.longest_replayed_bytes = 0;
     }
 
-    /// Changes how long a string a command may make, in bytes (`proto-max-bulk-len`).
+    /// Sets the maximum length of a string that a command may create (`proto-max-bulk-len`).
     pub fn set_longest_string(&mut self, bytes: usize) {
         self.longest_string_bytes = bytes;
     }
 
-    /// Makes `SORT` order a set even `BY` a constant, as Redis does in scripts.
+    /// Makes `SORT` sort a set even with a constant `BY` pattern, as Redis does in scripts.
     pub fn set_sorts_sets(&mut self, sorts: bool) {
         self.sorts_sets = sorts;
     }
@@ -414,12 +420,12 @@ impl Keyspace {
         self.eviction_samples = samples;
     }
 
-    /// The generator of random choices of the keyspace.
+    /// The keyspace's random number generator.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
-    /// Adds an entry whose key is not there.
+    /// Inserts an entry. Its key must not exist yet.
     fn insert(&mut self, hash: u64, entry: Entry) -> Place {
         self.leave_out(hash, entry.key());
         self.attribute_to(entry.key());
@@ -433,7 +439,8 @@ impl Keyspace {
         self.table.insert(hash, entry)
     }
 
-    /// Takes an entry out of the table. A snapshot may still need it: it must be discarded, renamed or finished next.
+    /// Removes an entry from the table. A snapshot may still need it, so the caller must not drop
+    /// it: call `discard`, rename it, or let the snapshot finish writing it.
     fn unlink(&mut self, hash: u64, place: Place) -> Option<Entry> {
         self.attribute_to_entry(place);
         let mut entry = self.table.remove(hash, place)?;

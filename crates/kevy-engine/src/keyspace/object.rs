@@ -1,7 +1,8 @@
 //! A key whose value grows in place.
 //!
-//! The struct is kept at 48 bytes. A short key lies inside of it. A longer one has an allocation of its own, and so has all but the
-//! shortest beside a deadline. A tiny list lies inside of it too, without the box that [`Value::List`] has.
+//! The struct is kept at 48 bytes. A short key is stored inline and a longer one is allocated; a
+//! deadline leaves less inline space. A tiny list is stored inline too, without the box of
+//! [`Value::List`].
 
 use super::access::{CLOCK_BITS, CLOCK_MASK};
 use super::entry::{Value, ValueRef};
@@ -14,7 +15,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use once_cell::race::OnceBox;
 
-/// The longest key that lies inside of its object.
+/// The longest key that is stored inline in its object.
 const INLINE_KEY_BYTES: usize = 19;
 /// What a [`TinyList`] stores if its key has no deadline.
 const NO_DEADLINE: i64 = i64::MIN;
@@ -37,12 +38,13 @@ enum Layout {
     AllocatedList { word: Word, key: Box<[u8]>, tiny: TinyList },
 }
 
-/// What takes the place of a [`Value`] for a tiny list.
+/// A very short list, stored inline instead of as a boxed [`Value`].
 #[derive(Clone, Debug)]
 struct TinyList {
     list: List,
     deadline: i64,
-    /// The copy that [`Object::value`] has lent since the last change. The server never asks for one.
+    /// A copy of the list, cached so that the deprecated [`Object::value`] can return a reference.
+    /// Cleared on each change, and unused by the server.
     lent: OnceBox<Value>,
 }
 
@@ -165,7 +167,8 @@ impl Object {
         body!(&mut self.0).ok().map(|Core(value)| value)
     }
 
-    /// Changes the layout if a list has become tiny, or has ceased to be.
+    /// Switches between the inline and boxed layouts if a list has crossed the size limit of
+    /// [`TinyList`].
     #[inline]
     pub(super) fn repack(&mut self) {
         let is_misplaced = match body!(&self.0) {
@@ -179,7 +182,7 @@ impl Object {
         }
     }
 
-    /// Lays the value out anew, under another key if one is given.
+    /// Rebuilds the object in the layout that now fits, optionally under a new key.
     fn rebuild(&mut self, key: Option<&[u8]>, deadline: Option<i64>) {
         let value = match body!(&mut self.0) {
             Ok(value) => core::mem::replace(value, Core(Value::String(Vec::new()))),
@@ -200,7 +203,7 @@ impl Object {
         }
     }
 
-    /// Changes the deadline; allocates only if there was none before or shall be none.
+    /// Changes the deadline. Only adding or removing a deadline may allocate.
     pub(super) fn set_deadline(&mut self, deadline: Option<i64>) {
         match (deadline, &mut self.0) {
             (None, Layout::Inline { .. } | Layout::Allocated { .. }) => {}
@@ -212,7 +215,6 @@ impl Object {
         }
     }
 
-    /// The same value under another key.
     pub(super) fn set_key(&mut self, key: &[u8]) {
         self.rebuild(Some(key), self.deadline());
     }
@@ -228,7 +230,7 @@ impl Object {
         *word = (u32::from_le_bytes(*word) & !CLOCK_MASK | clock & CLOCK_MASK).to_le_bytes();
     }
 
-    /// What the allocations of the key and the value cost, an estimate.
+    /// The estimated heap usage of the key and the value.
     #[inline]
     pub(super) fn heap_bytes(&self) -> usize {
         let key_bytes = match &self.0 {

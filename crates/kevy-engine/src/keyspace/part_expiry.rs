@@ -1,6 +1,7 @@
-//! Deadlines of parts of values: fields of hashes.
+//! Expiry of hash fields.
 //!
-//! Each value keeps its own; the keyspace keeps the earliest of each value, so that it knows which value to look into next.
+//! Each hash tracks the deadlines of its own fields. The keyspace indexes only each hash's earliest
+//! deadline, to find the next hash with a field to expire.
 
 use super::{Entry, ExpiryMode, Keyspace};
 use crate::value::Hash;
@@ -41,7 +42,8 @@ impl Keyspace {
         }
     }
 
-    /// Counts fields that were removed because their time had come, and emits that.
+    /// Records the expiry of hash fields: updates the statistics, emits an `HDEL` and queues the
+    /// `hexpired` event.
     pub(crate) fn note_expired_fields(
         &mut self,
         key: &[u8],

@@ -28,7 +28,8 @@ pub enum Policy {
     AllKeysLrm,
     /// No key: writes that need memory are refused.
     NoEviction,
-    /// The key used least often, by counts that outlive an eviction (decision 0026).
+    /// The key used least often, by access counts that are remembered after eviction (decision
+    /// 0026).
     AllKeysTinyLfu,
 }
 
@@ -79,7 +80,7 @@ impl Policy {
         }
     }
 
-    /// What the access clocks of the keys must record for this policy.
+    /// Whether this policy needs each key's last access time (LRU) or its access frequency (LFU).
     pub fn tracking(self) -> AccessTracking {
         if matches!(
             self,
@@ -108,7 +109,7 @@ impl Policy {
         matches!(self, Self::AllKeysLrm | Self::VolatileLrm)
     }
 
-    /// Whether the policy reads the access clocks.
+    /// Whether the policy ranks keys by their LRU or LFU data.
     #[inline]
     pub(crate) fn ranks_by_use(self) -> bool {
         !matches!(

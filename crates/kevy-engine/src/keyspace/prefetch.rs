@@ -1,7 +1,7 @@
 //! Loads what a lookup will read into the processor's cache.
 //!
-//! A lookup is four dependent loads: the segment, a slot of its index, the entry, and its bytes. A caller that takes each step for
-//! many keys before the next lets their cache misses overlap.
+//! A lookup is four dependent loads: the table segment, a slot of its index, the entry, and its
+//! bytes. Running each step for many keys before the next step lets their cache misses overlap.
 
 use super::{Entry, Keyspace, is_due};
 use crate::Effects;
@@ -9,7 +9,8 @@ use crate::raw::prefetch;
 use crate::segmented::Place;
 use kevy_proto::time::Now;
 
-/// A walk prefetches the key of an entry this many entries before its value, and the value as many before its use.
+/// The prefetch distance during iteration: values are prefetched this many entries ahead, and keys
+/// twice as far.
 const ENTRIES_AHEAD: usize = 6;
 /// The processor prefetches the rest of a longer value by itself.
 const VALUE_BYTES: usize = 512;
@@ -49,7 +50,8 @@ fn flat_bytes(entry: &Entry) -> Option<&[u8]> {
     }
 }
 
-/// A key on its way into the cache. It is only a hint, and the keyspace must not change between the steps.
+/// The state of a multi-step prefetch of one key into the CPU cache. It is only a hint, and the
+/// keyspace must not change between the steps.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Prefetch {
@@ -104,7 +106,8 @@ impl Keyspace {
         self.table.prefetch_slot(key.hash);
     }
 
-    /// The third step: the first entry whose tag fits. Comparing its key would wait for the bytes.
+    /// The third step: prefetches the first entry whose tag bits match the hash. Keys are not
+    /// compared, since that would stall on a cache miss.
     #[inline]
     pub fn prefetch_entry(&self, key: &mut Prefetch) {
         let place = self.table.find(key.hash, |entry| {
@@ -114,7 +117,8 @@ impl Keyspace {
         key.place = place.unwrap_or(Place::NOWHERE);
     }
 
-    /// As [`Keyspace::lookup`], without a search if `hint` has found this key. Any hint is allowed.
+    /// Like [`Keyspace::lookup`], but skips the table search if `hint` points at this key. A stale
+    /// or wrong hint is harmless.
     #[inline]
     pub fn lookup_prefetched(
         &mut self,

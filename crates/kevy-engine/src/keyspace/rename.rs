@@ -1,20 +1,20 @@
-//! Giving a value another key, and which effects say so.
+//! Renaming a key, and deciding whether to log only the two names or the whole value.
 
 use super::Keyspace;
 use kevy_proto::slot::{SlotMap, slot_of};
 
-/// When the effects of `RENAME` name the two keys in place of rebuilding the value. Whoever applies them must hold both keys in
-/// one keyspace, so this depends on who may read them.
+/// When `RENAME` is logged as the two key names instead of the whole value. Replaying that needs
+/// both keys in one keyspace, so the choice depends on the log's readers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RenameByName {
-    /// Never: effects are selected key by key.
+    /// Never, because readers filter effects by key and may not have the source key.
     #[default]
     Never,
-    /// For a large value whose keys have the same slot: effects are applied with any number of shards.
+    /// For a large value whose keys share a slot. This works for readers with any number of shards.
     WithinSlot,
-    /// If both keys belong to one partition: effects are applied to a keyspace like this one.
+    /// If both keys belong to one shard. Readers must be sharded like this node.
     WithinPartition,
-    /// Effects are not applied anywhere: they only tell which keys have changed.
+    /// Always, because the effects are never replayed and only report which keys have changed.
     Always,
 }
 
@@ -50,7 +50,7 @@ impl Keyspace {
         map.owner_of_key(from) == map.owner_of_key(to)
     }
 
-    /// Gives the entry at `from` the key `to`, which is free.
+    /// Renames the entry at `from` to `to`, which must not exist.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8]) {
         let hash = self.table.hash(from);
         let place = self.find(hash, from);

@@ -1,4 +1,5 @@
-//! Flushes and swaps that spare some keys, by their prefixes. They are logged as one [`Scoped`] effect, unless a reader needs each key.
+//! `FLUSHALL`, `FLUSHDB` and `SWAPDB` restricted by key prefixes. Each is logged as one [`Scoped`]
+//! effect, unless a reader of the log needs one effect per key.
 
 use super::{Entry, ForeignKeys, Keyspace};
 use crate::Effects;
@@ -7,10 +8,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::log::{SCOPED, Scoped};
 
-/// Deleting a key takes about as long as counting this many.
+/// Deleting one key takes about as long as recounting the memory usage of this many keys.
 const COUNTS_PER_DELETION: usize = 8;
 
-/// Decides between a scoped effect and effects on each key. It must be the same in all keyspaces that share a log.
+/// Decides whether a prefix-restricted flush or swap is logged as one effect or key by key. It must
+/// be the same in all keyspaces that share a log.
 #[derive(Debug, Default)]
 pub(super) struct Form {
     is_allowed: bool,
@@ -18,13 +20,15 @@ pub(super) struct Form {
 }
 
 impl Keyspace {
-    /// Says whether all readers of this keyspace's effects can apply a scoped one.
+    /// Sets whether all readers of the log can apply a prefix-restricted flush or swap as a single
+    /// effect.
     #[doc(hidden)]
     pub fn allow_scoped_effects(&mut self, is_allowed: bool) {
         self.scoped.is_allowed = is_allowed;
     }
 
-    /// Says whether a walk over keys that are not foreign needs their changes key by key.
+    /// Sets whether flushes and swaps of this node's own keys must be logged key by key, because a
+    /// running scan of those keys needs that.
     #[doc(hidden)]
     pub fn suspend_scoped_effects(&mut self, is_suspended: bool) {
         self.scoped.is_suspended = is_suspended;
@@ -35,7 +39,8 @@ impl Keyspace {
         effects.wanted() && (!self.scoped.is_allowed || is_suspended)
     }
 
-    /// Removes the keys of one database, or of all, except the `spared` ones, and emits that.
+    /// Removes the keys of database `only`, or of all databases, except the `spared` keys. Emits
+    /// the effects.
     pub(crate) fn flush_except(
         &mut self,
         spared: &ForeignKeys,
@@ -64,7 +69,8 @@ impl Keyspace {
     fn discard_unspared(&mut self, spared: &ForeignKeys, mut databases: Vec<u32>) {
         let mut whole = databases.clone();
         whole.retain(|database| !self.holds_spared(spared, *database));
-        // The keys that remain have to be counted again, unless all have one prefix.
+        // Dropping whole tables forces a recount of the per-prefix usage, unless all keys share one
+        // prefix.
         let stays_counted = self.attribute_to_only_prefix();
         if stays_counted || self.len_of(&whole) * COUNTS_PER_DELETION >= self.len() {
             for database in &whole {
@@ -86,7 +92,7 @@ impl Keyspace {
         }
     }
 
-    /// Exchanges the keys of two databases, except the `spared` ones, and emits that.
+    /// Swaps two databases except for the `spared` keys, and emits the effects.
     pub(crate) fn swap_except(
         &mut self,
         spared: &ForeignKeys,
@@ -111,7 +117,8 @@ impl Keyspace {
         emit(spared, 0, &request.map(str::as_bytes), effects);
     }
 
-    /// A key has the same hash in both databases, so they can be exchanged one range of hashes at a time.
+    /// Swaps the keys that are not `spared` one hash range at a time, which works because a key has
+    /// the same hash in both databases.
     fn move_unspared(&mut self, spared: &ForeignKeys, pair: [u32; 2]) {
         let mut taken = [Vec::new(), Vec::new()];
         for range in spread_ranges(self.len_of(&pair[..1]).max(self.len_of(&pair[1..]))) {
@@ -130,7 +137,7 @@ impl Keyspace {
         }
     }
 
-    /// Lets `remove` take each entry within a range of positions out of the table, unless it is spared.
+    /// Calls `remove` for each entry in a range of scan positions, except the `spared` keys.
     fn remove_unspared(
         &mut self,
         spared: &ForeignKeys,
@@ -158,7 +165,8 @@ impl Keyspace {
     }
 }
 
-/// Emits the scoped effect, unless it spares every possible key.
+/// Emits `request` with its prefix rules as one `SCOPED` effect, unless the rules exclude every
+/// possible key.
 fn emit(spared: &ForeignKeys, database: u32, request: &[&[u8]], effects: &mut Effects) {
     if spared.stems().all(|stem| spared.contains(stem)) {
         return;

@@ -11,7 +11,8 @@ use crate::{Effects, EventClasses};
 use kevy_proto::time::Now;
 
 impl Keyspace {
-    /// Runs reads that leave no trace: they expire nothing, and are no access, hit, miss or event.
+    /// Runs `read` without side effects: no lazy expiry, LRU or LFU updates, hit and miss counts,
+    /// or keyspace events.
     #[doc(hidden)]
     pub fn unobserved<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
         let before = (self.expiry_mode, self.touching, self.stats);
@@ -23,7 +24,7 @@ impl Keyspace {
         result
     }
 
-    /// Finds a key that a reader may see and counts a hit or a miss.
+    /// Finds an unexpired key, and counts a keyspace hit or miss.
     #[inline(always)]
     pub(super) fn counted(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let place = self.visible(key, now, effects);
@@ -43,13 +44,14 @@ impl Keyspace {
         }
     }
 
-    /// Notes that a key was asked for that is not there.
+    /// Queues a `keymiss` event.
     #[inline]
     pub(crate) fn note_miss(&mut self, key: &[u8]) {
         self.events.note(EventClasses::MISS, "keymiss", key);
     }
 
-    /// Finds a key that a reader may see, removing it if its time has come and this keyspace removes.
+    /// Finds a key for a read. An expired key is deleted, or only treated as missing if this node
+    /// is a replica or does not own it.
     #[inline(always)]
     pub(super) fn visible(&mut self, key: &[u8], now: Now, effects: &mut Effects) -> Option<Place> {
         let hash = self.table.hash(key);
@@ -63,7 +65,7 @@ impl Keyspace {
         self.live(hash, key, now, effects)
     }
 
-    /// Finds a key, removing it if its time has come.
+    /// Finds a key. An expired key is deleted instead, except during replay.
     #[inline(always)]
     pub(super) fn live(
         &mut self,
@@ -96,7 +98,7 @@ impl Keyspace {
         };
         let before = entry.clock();
         let after = self.tracker.touched(entry, now, &mut self.rng);
-        // Most accesses fall into the same tick: spare the write.
+        // The clock value rarely changes between accesses, so avoid a needless memory write.
         if after != before {
             entry.set_clock(after);
         }

@@ -1,9 +1,10 @@
-//! A view of all keys of one database as they were at one moment, taken while they go on changing.
+//! A point-in-time snapshot of one database, taken while writes continue.
 //!
-//! Entries are written as the effects that rebuild them, when the [`Frontier`] says so.
+//! Each entry is written as the effects that rebuild it. The [`Frontier`] decides when.
 //!
-//! A large value is written in pieces over many steps, and may change between them: it [captures](crate::value::capture)
-//! what the pieces still need. So the effects of different keys may be interleaved.
+//! A large value is written in pieces over many steps. If it changes meanwhile, it
+//! [keeps](crate::value::capture) the old data that the remaining pieces need. So the effects of
+//! different keys may be interleaved.
 
 use super::frontier::Frontier;
 use super::transfer::PIECE_FACTOR;
@@ -16,7 +17,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 
-/// A step that is asked for this many entries writes one piece of large values.
+/// In a step's work budget, one piece of a large value counts as this many entries.
 const ENTRIES_PER_PIECE: usize = 64;
 /// From this many keys on, a snapshot step takes a whole table segment, up to about `SEGMENT_STEP_BYTES`.
 const MANY_KEYS: usize = 4096;
@@ -29,11 +30,12 @@ const WHOLE_SEGMENT_BYTES: usize = 128 * 1024;
 #[derive(Debug)]
 pub(super) struct Snapshot {
     frontier: Frontier,
-    /// Large values that are not written to their end, by the key that holds them now. The walk waits for them.
+    /// Large values that are not completely written, by their current key. The table scan pauses
+    /// until they are done.
     unfinished: BTreeMap<Box<[u8]>, Rest>,
     /// Unfinished large values that were removed from the table.
     removed: Vec<(Entry, Rest)>,
-    /// Effects that were not taken yet.
+    /// Output that `advance_snapshot` has not returned yet.
     effects: Effects,
     entries: u64,
     extras: Extras,
@@ -42,7 +44,8 @@ pub(super) struct Snapshot {
     is_broken: bool,
 }
 
-/// What a file keeps of a key beside its value. Replicas get none of it.
+/// The per-key metadata that a snapshot file stores in addition to values. Full syncs to replicas
+/// omit it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Extras {
     pub(super) access: Option<AccessReader>,
@@ -64,20 +67,21 @@ impl Extras {
 /// What is left to write of a large value.
 #[derive(Debug)]
 enum Rest {
-    /// The value is written in one step, before it changes, because it is one allocation or one piece.
+    /// The value is written in one step, at the latest just before it changes, because it is a
+    /// single allocation or too small to split.
     Whole,
     /// The value is written in pieces, under the key that it had when the snapshot began.
     Pieces(Transfer),
 }
 
-/// How far a snapshot is.
+/// The progress of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotProgress {
     /// There is more to come.
     Running,
-    /// All entries were handed out. This is their number.
+    /// The snapshot is complete, with this many entries.
     Complete(u64),
-    /// There is no snapshot: it was never begun, or given up because all keys were removed.
+    /// There is no snapshot: it was never begun, or was cancelled because all keys were removed.
     Gone,
 }
 
@@ -175,7 +179,7 @@ impl Keyspace {
         }
     }
 
-    /// Writes about `bytes` of one large value; returns how many of them are left for the next.
+    /// Writes about `bytes` of one large value. Returns the unused part of that budget.
     fn write_unfinished(&mut self, snapshot: &mut Snapshot, bytes: usize) -> usize {
         if let Some((mut entry, mut rest)) = snapshot.removed.pop() {
             if !snapshot.write_piece(&mut entry, &mut rest, bytes) {
@@ -226,7 +230,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether a snapshot has begun to write a value in pieces, and not ended.
+    /// Whether a snapshot is in the middle of writing a large value incrementally.
     pub fn is_snapshot_in_pieces(&self) -> bool {
         let snapshots = self.others.iter().map(|(_, database)| &database.snapshot);
         let snapshots = snapshots.chain([&self.snapshot]).flatten();
@@ -234,7 +238,8 @@ impl Keyspace {
         unfinished.any(|rest| matches!(rest, Rest::Pieces(_)))
     }
 
-    /// Whether a snapshot has not written all of `key`. If so, it is the next to be written.
+    /// Makes a running snapshot start on `key` now, if it has not yet. Returns whether part of the
+    /// value remains to be written.
     pub(super) fn is_needed_by_snapshot(&mut self, key: &[u8]) -> bool {
         let hash = self.table.hash(key);
         if let Some(place) = self.find(hash, key) {
@@ -252,7 +257,7 @@ fn write_whole(entry: &Entry, extras: Extras, effects: &mut Effects) {
 }
 
 impl Snapshot {
-    /// Whether the value at `key` is begun, and not written to its end.
+    /// Whether the snapshot has started on the large value at `key` but not finished it.
     pub(super) fn needs(&self, key: &[u8]) -> bool {
         self.unfinished.contains_key(key)
     }
@@ -261,12 +266,13 @@ impl Snapshot {
         self.effects.encoded().bytes().len()
     }
 
-    /// Moves what was written ahead to `effects`.
+    /// Moves the snapshot's buffered output to `effects`.
     pub(super) fn hand_out(&mut self, effects: &mut Effects) {
         effects.append(&mut self.effects);
     }
 
-    /// Writes an entry, or begins to, unless that was done or it is younger than the snapshot.
+    /// Saves an entry that is about to change, unless it was already saved or was created after the
+    /// snapshot began. A large value is only started.
     #[cold]
     fn write_ahead(&mut self, hash: u64, entry: &mut Entry) {
         if self.frontier.skip(hash, entry.key()) && !self.write_small(entry) {
@@ -290,14 +296,16 @@ impl Snapshot {
         }
     }
 
-    /// Another keyspace borrows an entry, and may change it. Says whether its value has to come back.
+    /// Prepares an entry to be lent to another shard, which may change it. Returns whether the
+    /// snapshot still needs the value afterwards.
     #[cold]
     pub(super) fn lend(&mut self, entry: &mut Entry) -> bool {
         self.prepare_for_change(entry);
         self.needs(entry.key())
     }
 
-    /// Keeps a removed entry that is not written to its end, and gives any other back.
+    /// Takes ownership of a deleted entry if it is only partly written. Otherwise returns it to the
+    /// caller.
     #[cold]
     pub(super) fn adopt(&mut self, entry: Entry) -> Option<Entry> {
         let Some(rest) = self.unfinished.remove(entry.key()) else {
@@ -307,7 +315,7 @@ impl Snapshot {
         None
     }
 
-    /// Follows an entry to its new key.
+    /// Tracks a partly written value under its new key after a rename.
     #[cold]
     pub(super) fn rename(&mut self, entry: &mut Entry, to: &[u8]) {
         self.prepare_for_change(entry);
@@ -329,7 +337,8 @@ impl Snapshot {
         !self.unfinished.is_empty() || !self.removed.is_empty()
     }
 
-    /// Writes the next segment whole, unless that would take long. Returns whether it did.
+    /// Writes the next table segment in one step, unless it holds too much data. Returns whether it
+    /// did.
     fn write_segment(&mut self, table: &SegmentedTable<Entry>) -> bool {
         let fits = |entries: &[Entry]| {
             let mut total_bytes = 0;
@@ -359,7 +368,7 @@ impl Snapshot {
 
     fn begin_large(&mut self, entry: &mut Entry) {
         let key = Box::<[u8]>::from(entry.key());
-        // One effect rebuilds a string of one piece.
+        // A string that fits in one piece is not split, since a single `SET` rebuilds it.
         let is_cut =
             entry.string().is_err() || entry.has_pieces(self.large_value_bytes * PIECE_FACTOR);
         let transfer = is_cut.then(|| Transfer::begin(entry, &key, &mut self.effects));
@@ -369,7 +378,7 @@ impl Snapshot {
         self.entries += 1;
     }
 
-    /// Writes about `bytes` more of a large value; says whether that was all.
+    /// Writes about `bytes` more of a large value. Returns whether the value is finished.
     fn write_piece(&mut self, entry: &mut Entry, rest: &mut Rest, bytes: usize) -> bool {
         let Rest::Pieces(transfer) = rest else {
             write_whole(entry, self.extras, &mut self.effects);

@@ -1,5 +1,6 @@
-//! A `RENAME` or `MOVE` whose effects must carry a large value: the value goes ahead in pieces, under a hidden *staging key* of the new
-//! key's slot. Changes of the value follow it there. The rename itself then only has to give the staging key its name.
+//! Staged renames, for a `RENAME` or `MOVE` that must log a large value. The value is first logged
+//! in pieces under a hidden *staging key* in the new key's slot, followed by any changes made
+//! meanwhile. The command itself then only logs a rename of the staging key.
 //!
 //! The staging key exists in the destination's log and on replicas, never in the destination's keyspace.
 
@@ -18,22 +19,25 @@ use kevy_proto::log::{DERIVE, Requests, is_label, key_of_effect, push_request, s
 use kevy_proto::resp::Args;
 use kevy_proto::slot::{hash_part, slot_of};
 
-/// What stands between the new key and the digits in the name of a staging key. No prefix of a scope contains `=`, so both keys
-/// are in one scope.
+/// Separates the destination key from the random digits in a staging key's name. Scope prefixes
+/// cannot contain `=`, so both keys belong to the same scope.
 const STAGING_MARK: &str = "=kevy:renaming:";
-/// How many hexadecimal digits end the name, and how many of those choose its slot.
+/// The number of hexadecimal digits at the end of the name, and how many of them are chosen to
+/// produce the right hash slot.
 const DIGITS: usize = 32;
 const SLOT_DIGITS: usize = 6;
 /// How many staging keys the log of one keyspace may hold.
 const STAGING_KEYS: usize = 256;
-/// How many bytes of changes may wait for the pieces of a value, unless the value is larger.
+/// The limit on changes that are buffered while a value is copied to the log. A larger value raises
+/// the limit to its own size.
 const CHANGES_BYTES: usize = 64 * 1024 * 1024;
 
-/// The claim on a staging key. Dropping it cancels the staging, unless a `RENAME` has used it.
+/// A reservation of the temporary key under which a large value is logged before a rename. Dropping
+/// it cancels the copy, unless a `RENAME` has used it.
 #[derive(Debug)]
 pub struct Staging(Arc<StagingKey>);
 
-/// The state of a staging that its source and destination share.
+/// The temporary key of a staged rename, shared by the source and destination shards.
 #[derive(Debug)]
 struct StagingKey {
     /// The database that it was reserved in.
@@ -59,7 +63,7 @@ pub(crate) struct Outgoing {
     from: Box<[u8]>,
     to: Box<[u8]>,
     transfer: Transfer,
-    /// All pieces were emitted.
+    /// Whether the whole value has been copied to the log.
     is_copied: bool,
     /// The changes to `from` since the transfer began that are not emitted yet, in chunks of an effect count and encoded bytes.
     changes: VecDeque<(u64, BytesMut)>,
@@ -72,7 +76,8 @@ struct Incoming {
     key: Arc<StagingKey>,
     /// The database in which the log has the staging key.
     database: u32,
-    /// The staging began before the waiting snapshot was due.
+    /// Whether a pending snapshot waits for this rename, because the rename began before the
+    /// snapshot was due.
     is_awaited: bool,
 }
 
@@ -93,19 +98,21 @@ impl StagingKey {
 }
 
 impl Keyspace {
-    /// Whether the effects of renaming `from`, which is of this keyspace, would carry more than a piece.
+    /// Whether renaming the local key `from` would log so large a value that it must be copied to
+    /// the log incrementally first.
     pub fn needs_staging(&mut self, from: &[u8], to: &[u8]) -> bool {
         from != to && self.has_pieces(from) && !self.renames_by_name(from, to)
     }
 
-    /// Whether moving `key` to another database needs staging. A snapshot would have to write the
-    /// rest of the value at once.
+    /// Whether `MOVE` must first copy the large value at `key` to the log incrementally: either it
+    /// cannot be logged by name, or a running snapshot would have to finish the value in one step.
     pub fn move_needs_staging(&mut self, key: &[u8]) -> bool {
         self.has_pieces(key)
             && (self.rename_by_name == RenameByName::Never || self.is_needed_by_snapshot(key))
     }
 
-    /// On the destination: reserves a staging key for `to` in the selected database, unless there are too many. `random` makes its name unique.
+    /// On the destination shard: reserves a temporary key for a rename to `to` in the selected
+    /// database. Returns `None` if too many are reserved. `random` makes the name unique.
     pub fn reserve_staging(&mut self, to: &[u8], random: u128) -> Option<Staging> {
         let incoming = &mut self.stagings.get_or_insert_default().incoming;
         let key = Arc::new(StagingKey {
@@ -123,7 +130,8 @@ impl Keyspace {
         })
     }
 
-    /// On the source: begins to stage the value at `from`. `effects` are for the destination's log, as one atomic write.
+    /// On the source shard: begins to copy the value at `from` to the staging key. The caller must
+    /// log `effects` on the destination shard as one atomic write.
     pub fn begin_staging(
         &mut self,
         staging: &Staging,
@@ -181,7 +189,8 @@ impl Keyspace {
         if effects.len() > before {
             outgoing.transfer.emit_hiding(effects);
         }
-        // A snapshot would have to write the rest of a value that leaves its keyspace or database at once.
+        // If the value leaves its shard or database, wait until any running snapshot has written
+        // it. Otherwise the rename would force the snapshot to finish it in one step.
         let stays = outgoing.database == outgoing.key.database
             && self.is_within_partition(&outgoing.from, &outgoing.to);
         let is_needed = !stays && self.is_needed_by_snapshot(&outgoing.from);
@@ -197,13 +206,15 @@ impl Keyspace {
         }
     }
 
-    /// Whether [`Keyspace::note_for_stagings`] has to be called.
+    /// Whether a staged rename is in progress, so that logged effects must be passed to
+    /// [`Keyspace::note_for_stagings`].
     #[inline]
     pub fn has_stagings(&self) -> bool {
         self.stagings.is_some()
     }
 
-    /// Takes an effect that goes into this keyspace's log, other than those of a staging itself.
+    /// Lets staged renames observe an effect, so that changes to a source key also reach its copy.
+    /// Call this for every effect in this keyspace's log, except those that the staging emitted.
     #[cold]
     pub fn note_for_stagings(&mut self, effect: Args<'_>) {
         if is_label(effect) {
@@ -236,7 +247,7 @@ impl Keyspace {
         self.remove_cancelled_stagings(effects);
     }
 
-    /// Emits the removal of staging keys that are of no more use.
+    /// Emits a `DEL` for the temporary key of each cancelled rename.
     pub fn remove_cancelled_stagings(&mut self, effects: &mut Effects) {
         if let Some(stagings) = &mut self.stagings {
             for incoming in stagings
@@ -251,8 +262,8 @@ impl Keyspace {
         }
     }
 
-    /// Whether a snapshot that is due should wait, because it would cancel a staging. It waits only for those that are there
-    /// when it first asks, so neither side starves.
+    /// Whether a due snapshot should wait because it would cancel a staged rename. It waits only
+    /// for the renames that were running at the first call, so neither side starves.
     pub fn stagings_delay_snapshot(&mut self) -> bool {
         let Some(stagings) = &mut self.stagings else {
             return false;
@@ -269,8 +280,9 @@ impl Keyspace {
             .any(|incoming| incoming.is_awaited && incoming.key.is_valid())
     }
 
-    /// Cancels incoming stagings when a snapshot begins, since it replaces the log that has their pieces. Their keys go
-    /// into the snapshot, so that a restart still deletes them on replicas. Returns their number.
+    /// Cancels incoming staged renames when a snapshot begins, since it replaces the log that holds
+    /// their partial copies. Their temporary keys go into the snapshot, so that replicas still get
+    /// a `DEL` for them after a restart. Returns the number of these keys.
     pub(super) fn cancel_incoming_stagings(&mut self, snapshot: &mut Effects) -> u64 {
         let Some(stagings) = &mut self.stagings else {
             return 0;
@@ -300,7 +312,8 @@ impl Keyspace {
         incoming.any(|incoming| incoming.database != self.database)
     }
 
-    /// Cancels the stagings affected by a flush, which selects keys by database and name.
+    /// Cancels the staged renames whose source or temporary key is flushed. `is_flushed` receives a
+    /// database and a key.
     pub(super) fn cancel_stagings_of_flushed(&mut self, is_flushed: impl Fn(u32, &[u8]) -> bool) {
         self.cancel_stagings_from(&is_flushed);
         if let Some(stagings) = &mut self.stagings {
@@ -311,7 +324,8 @@ impl Keyspace {
         }
     }
 
-    /// Cancels the stagings affected by a swap of the keys that `selects` accepts between two databases.
+    /// Cancels the staged renames affected by a `SWAPDB` of `pair`. `selects` accepts the keys that
+    /// are swapped.
     pub(super) fn cancel_stagings_of_swapped(
         &mut self,
         pair: [u32; 2],
@@ -337,7 +351,8 @@ impl Keyspace {
         self.forget_ended_stagings();
     }
 
-    /// Takes the staging with which `from` can become `to`, a database and a key, if there is one.
+    /// Removes and returns the fully copied staged rename of `from` to `to` (a database and a key),
+    /// if there is one.
     pub(crate) fn take_staged(&mut self, from: &[u8], to: (u32, &[u8])) -> Option<Outgoing> {
         let database = self.database;
         self.take_outgoing(|outgoing| {
@@ -376,7 +391,8 @@ impl Keyspace {
 }
 
 impl Outgoing {
-    /// Emits what is left for the staging key to take the place of the new key, which holds `moved`.
+    /// Completes a staged rename in the log: emits the remaining changes, renames the staging key
+    /// to the destination, and restores the deadline of `moved`.
     pub(crate) fn emit_rename(mut self, moved: &Entry, effects: &mut Effects) {
         effects.in_database(self.key.database, |effects| {
             while self.emit_changes(|effect| effects.emit_unnoticed(effect)) {}
@@ -415,7 +431,8 @@ impl Outgoing {
         }
     }
 
-    /// Emits the oldest piece of changes for the staging key; false if there is none.
+    /// Emits the oldest chunk of buffered changes, rewritten to apply to the staging key. Returns
+    /// false if there is none.
     fn emit_changes(&mut self, mut emit: impl FnMut(&[&[u8]])) -> bool {
         let Some((count, bytes)) = self.changes.pop_front() else {
             return false;
@@ -437,7 +454,8 @@ impl Outgoing {
     }
 }
 
-/// Whether `key` has the name of a staging key. No event or invalidation tells of such a key.
+/// Whether `key` is named like the temporary key of a staged rename. Such keys cause no keyspace
+/// events or tracking invalidations.
 #[doc(hidden)]
 pub fn is_staging_key(key: &[u8]) -> bool {
     let parts = key.split_last_chunk::<DIGITS>();
@@ -446,7 +464,7 @@ pub fn is_staging_key(key: &[u8]) -> bool {
     })
 }
 
-/// The key that `effect` gives a staged value, if it is the `RENAME` that does so.
+/// Returns the destination key if `effect` is the `RENAME` that completes a staged rename.
 #[doc(hidden)]
 pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(effect);
@@ -458,11 +476,13 @@ pub fn key_of_staged_rename(effect: Args<'_>) -> Option<&[u8]> {
     is_staged.then_some(to)
 }
 
-/// A key of the same slot as `to`, so that every follower keeps both in one keyspace.
+/// Builds a temporary key name in the same hash slot as `to`, so that every replica stores both
+/// keys on one shard.
 fn staging_name(to: &[u8], random: u128) -> Box<[u8]> {
     let mut name = [to, format!("{STAGING_MARK}{random:032x}").as_bytes()].concat();
     if hash_part(to).len() == to.len() {
-        // The checksum is linear: the slot is that of the name with zero bytes for its last digits, XOR that of those digits.
+        // Without a hash tag, search for final digits that produce the slot. CRC16 is linear, so
+        // the name's slot is its slot with those digits zeroed, XOR the slot of the digits alone.
         let at = name.len() - SLOT_DIGITS;
         name[at..].fill(0);
         let wanted = slot_of(to) ^ slot_of(&name);
@@ -507,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_rename_of_a_staging_key_to_its_own_key_is_staged() {
+    fn a_staged_rename_is_recognized_only_with_the_matching_destination_key() {
         let name = staging_name(b"new", 7);
         let is_staged = |words: [&[u8]; 3]| {
             key_of_staged_rename(RequestBuffer::from_slices(words).args()).is_some()

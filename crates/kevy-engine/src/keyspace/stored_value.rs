@@ -7,8 +7,9 @@ use crate::value::Collection;
 /// A value as the keyspace holds it. A new type of value gets a variant here and in [`ValueRef`].
 #[derive(Clone, Debug)]
 pub(super) enum StoredValue {
-    /// One of Redis's six core types. [`Value`] cannot gain a variant, because programs match it exhaustively. It is
-    /// embedded and not converted, because released methods lend it by reference.
+    /// One of Redis's six core types. New types cannot be added to the public enum [`Value`],
+    /// because downstream code matches it exhaustively. A real `Value` must be stored here, because
+    /// public methods return `&Value`.
     Core(Value),
 }
 

@@ -1,38 +1,42 @@
 //! The counters of `allkeys-tinylfu` (decision 0026).
 //!
-//! A key's count rises with each access, by one if it has the usual size, and halves in each half-life. Its clock is the *age* at which the count will be
-//! 1, so no key has to be visited to decay it. The age is no time of day: it advances as keys are evicted, and faster as the new ones in their place are used again.
+//! Each access raises a key's count, by one for a key of average size, and the count halves every
+//! half-life. A key's clock stores the *age* at which its count will be 1, so decay needs no pass
+//! over the keys. The age is a logical clock: it advances with evictions, and faster when newly
+//! added keys are used again.
 
 use super::Keyspace;
 use super::access::{CLOCK_MASK, FIRST_COUNT};
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Units of age in a half-life. It is also the count 1, in fixed point.
+/// The units of logical time (age) in one half-life. This is also 1.0 in the fixed-point format of
+/// counts.
 const HALF_LIFE: i32 = 1 << HALF_LIFE_BITS;
 const HALF_LIFE_BITS: u32 = 10;
-/// A count is at most 6, so that keys which were popular leave soon.
+/// Caps a key's access count at about 6, so that formerly popular keys can be evicted soon.
 const MOST_WEIGHT: i32 = 5 * HALF_LIFE / 2;
 /// An access counts from 1/16 for the largest keys to 3 for the smallest. So any key that is used enough reaches the highest count.
 const STEP_WEIGHTS: (i32, i32) = (-4 * HALF_LIFE, 3 * HALF_LIFE / 2);
-/// How far another keyspace's age may be ahead of this one's.
+/// How far another shard's logical clock (its age) may be ahead of this shard's.
 const AHEAD: i32 = 4 * HALF_LIFE;
-/// A half-life passes with this many ticks for each key. An eviction is one.
+/// One half-life lasts this many ticks per cached key. Each eviction adds one tick.
 const TICKS_PER_KEY: u64 = 16;
 /// The ticks for a new key's second access. Where that is frequent, recency predicts better than
 /// counts, and fast ageing makes the policy LRU.
 const TICKS_PER_REUSE: u64 = 160;
-/// Once more than this part of new keys are used again, each counts for more, up to this many
-/// times.
+/// When more than this fraction of new keys are used again, each reuse adds proportionally more
+/// ticks, up to `MOST_REUSE_FACTOR` times.
 const USUAL_REUSE_RATE: f64 = 1.0 / 6.0;
 const MOST_REUSE_FACTOR: f64 = 3.0;
 /// The lowest bit of a clock: the key has had a second access.
 const REUSED: u32 = 1;
 /// How many low bits of a clock the history drops. That leaves a resolution of an eighth of a half-life.
 const STAMP_SHIFT: u32 = HALF_LIFE_BITS - 3;
-/// An evicted key that returns with less weight counts as new.
+/// A key that is re-added after eviction starts afresh if its remembered weight has decayed below
+/// this.
 const FORGOTTEN_WEIGHT: i32 = -6 * HALF_LIFE;
-/// `OBJECT FREQ` shows a half-life as this many steps.
+/// The amount by which `OBJECT FREQ` falls in one half-life.
 const STEPS_PER_HALF_LIFE: i32 = 4;
 
 /// The state of `allkeys-tinylfu` in one keyspace, apart from the clocks of its keys.
@@ -43,13 +47,15 @@ pub(super) struct TinyLfu {
     ticks: u64,
     /// Evictions not yet matched by the reuse of a new key. While there are none, reuses do not advance the age.
     displaced: usize,
-    /// A decaying count of reuses of new keys. It covers about the evictions of half of the cache.
+    /// A decaying count of second accesses to new keys, over about the time that it takes to evict
+    /// half of the cache.
     recent_reuses: f64,
     /// The number of evictions that `recent_reuses` covers.
     window: f64,
     /// The logarithm of the mean size of keys, once there are some.
     usual_size: Option<i32>,
-    /// Counts of evicted keys, by hash. It has at most one slot for each key that is here.
+    /// The access counts of recently evicted keys, by hash. There is at most one slot per cached
+    /// key.
     history: Vec<[Slot; 2]>,
 }
 
@@ -82,7 +88,8 @@ impl TinyLfu {
         size_of_val(&self.history[..])
     }
 
-    /// The clock of a new key, which goes on from its count if it was evicted lately.
+    /// The initial access clock of a new key. A recently evicted key resumes from its remembered
+    /// count.
     pub(super) fn fresh(&mut self, hash: u64, bytes: usize) -> u32 {
         let (age, wanted) = (self.age, fingerprint(hash));
         let step = self.step(bytes);
@@ -105,14 +112,15 @@ impl TinyLfu {
         clock_of(weight, self.age) | REUSED
     }
 
-    /// The logarithm of what an access counts. A large key takes the room of many, so it counts by its size to the power of -3/4.
+    /// The logarithm of the amount that one access adds to a key's count. A large key displaces
+    /// many small ones, so the amount is its relative size to the power of -3/4.
     fn step(&self, bytes: usize) -> i32 {
         let smaller = self.usual_size.map_or(0, |usual| usual - logarithm(bytes));
         (smaller * 3 / 4).clamp(STEP_WEIGHTS.0, STEP_WEIGHTS.1)
     }
 
-    /// Sizes the history for `keys` keys, before evictions. A history of the wrong size is begun
-    /// anew.
+    /// Sizes the history of evicted keys for a cache of `keys` keys. Call this before evicting.
+    /// Resizing clears the history.
     pub(super) fn fit_history(&mut self, keys: usize) {
         self.window = (keys / 2).max(1) as f64;
         if !(keys / 4..=keys / 2).contains(&self.history.len()) {
@@ -120,7 +128,7 @@ impl TinyLfu {
         }
     }
 
-    /// Keeps the count of an evicted key, in the place of a lower one.
+    /// Records an evicted key's count in the history, replacing the lowest count in its bucket.
     pub(super) fn remember(&mut self, hash: u64, clock: u32) {
         self.ticks += 1;
         self.recent_reuses -= self.recent_reuses / self.window.max(1.0);
@@ -148,8 +156,9 @@ impl TinyLfu {
 }
 
 impl Keyspace {
-    /// By how much the accesses and evictions here advance the age that keyspaces with `keys` keys
-    /// share. It also notes their usual size.
+    /// Returns how far this shard's accesses and evictions since the last call advance the logical
+    /// clock that decays the counts on all shards. `keys` is their total number of keys. Also
+    /// refreshes the mean key size.
     pub fn take_ageing(&mut self, keys: u64) -> u32 {
         let usual_bytes = self.used_bytes().checked_div(self.len());
         let Some(tiny) = &mut self.tracker.tiny else {
@@ -162,7 +171,8 @@ impl Keyspace {
         units.min(AHEAD as u64) as u32
     }
 
-    /// Sets the shared age: the sum of what `take_ageing` has returned in all keyspaces.
+    /// Sets the logical clock that decays access counts. `age` is the sum of all results of
+    /// `take_ageing` on all shards.
     pub fn set_age(&mut self, age: u32) {
         if let Some(tiny) = &mut self.tracker.tiny {
             tiny.age = age & !REUSED;
@@ -170,7 +180,8 @@ impl Keyspace {
     }
 }
 
-/// The logarithm of a key's count, in units of age. A clock that another policy has left mostly has the least.
+/// The logarithm of a key's count, in units of age. A clock left by another eviction policy usually
+/// decodes to a very low weight.
 #[inline]
 pub(super) fn weight(clock: u32, age: u32) -> i32 {
     let behind = age.wrapping_add(AHEAD as u32 + MOST_WEIGHT as u32);
@@ -194,7 +205,8 @@ fn clock_of(weight: i32, age: u32) -> u32 {
     age.wrapping_add_signed(weight) & CLOCK_MASK & !REUSED
 }
 
-/// The weight of the sum of two counts. Between powers of two, logarithm and power are taken as linear.
+/// Adds two counts that are given as logarithms, and returns the logarithm of the sum. Interpolates
+/// linearly between powers of two.
 fn increased(weight: i32, step: i32) -> i32 {
     let ratio = weight - step;
     let (whole, mantissa) = (

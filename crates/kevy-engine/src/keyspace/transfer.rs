@@ -1,4 +1,4 @@
-//! One large value, written in pieces as it was at one moment, for a reader that takes its time.
+//! Incremental point-in-time serialization of one large value, at the pace of its consumer.
 
 use super::{Entry, Keyspace};
 use crate::Effects;
@@ -7,9 +7,10 @@ use alloc::boxed::Box;
 use kevy_proto::log::{Requests, key_of_effect, split_effect};
 use kevy_proto::time::UnixMillis;
 
-/// How many times the size of a large value a piece has.
+/// A large value is serialized in pieces of this many times the `large_value_bytes` threshold.
 pub(super) const PIECE_FACTOR: usize = 8;
-/// A deadline that has passed for every clock. A log and a follower keep such a key, but show it to nobody.
+/// A deadline far in the past, used to hide a partly transferred value. Logs and replicas retain
+/// such a key, but clients cannot see it.
 pub(crate) const HIDDEN: &[u8] = b"1";
 /// `HIDDEN` as a time.
 pub(crate) const HIDDEN_AT: UnixMillis = UnixMillis(1);
@@ -20,24 +21,25 @@ pub struct Transfer {
     reader: Reader,
     /// The database that its effects name.
     database: u32,
-    /// What follows the last piece.
+    /// The effects to emit after the last piece of the value.
     last: Box<Effects>,
     deadline_ms: Option<i64>,
 }
 
-/// How far a [`Transfer`] is.
+/// The progress of a [`Transfer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferProgress {
     /// There is more to come.
     Running,
-    /// All of it was emitted.
+    /// The whole value has been emitted.
     Complete,
     /// The value was removed or replaced.
     Lost,
 }
 
 impl Transfer {
-    /// Begins to rebuild `entry` under `key` in the database of `effects`, unless it cannot be cut into pieces.
+    /// Starts emitting effects that rebuild `entry` under `key`, in the database selected in
+    /// `effects`. Returns `None` if the value cannot be serialized incrementally.
     pub(super) fn begin(entry: &mut Entry, key: &[u8], effects: &mut Effects) -> Option<Self> {
         let deadline_ms = entry.deadline_ms();
         let value = entry.capturable()?;
@@ -52,7 +54,7 @@ impl Transfer {
         })
     }
 
-    /// Emits about `bytes` more.
+    /// Emits about `bytes` more of the value.
     pub(super) fn advance(
         &mut self,
         entry: &mut Entry,
@@ -73,21 +75,22 @@ impl Transfer {
         }
     }
 
-    /// Emits what changes have replaced, so that it need not stay in memory until the next piece.
+    /// Emits the saved old versions of changed elements now, so that they need not stay in memory
+    /// until the next piece.
     pub(super) fn emit_replaced(&self, entry: &mut Entry, effects: &mut Effects) {
         if let Some(value) = entry.capturable() {
             value.capture().emit_replaced(&self.reader, effects);
         }
     }
 
-    /// Frees what `entry` keeps for this.
+    /// Frees the copy-on-write state that `entry` keeps for this transfer.
     pub(super) fn abandon(&self, entry: &mut Entry) {
         if let Some(value) = entry.capturable() {
             value.capture().end(&self.reader);
         }
     }
 
-    /// The key that its effects name.
+    /// The key under which the value is rebuilt.
     pub fn key(&self) -> &[u8] {
         self.reader.key()
     }
@@ -97,14 +100,14 @@ impl Transfer {
         self.database
     }
 
-    /// Emits a deadline in the past. If that ends every atomic write of pieces, no reader sees a part of the value, and expiry
-    /// removes what a crash leaves.
+    /// Emits a deadline in the past. Ending every atomic write of pieces with it hides the partial
+    /// value from clients, and lets expiry remove it after a crash.
     pub fn emit_hiding(&self, effects: &mut Effects) {
         effects.set_database(self.database);
         effects.emit(&[b"PEXPIREAT", self.key(), HIDDEN]);
     }
 
-    /// Emits the deadline that the value had, or that it had none.
+    /// Emits a `PEXPIREAT` or `PERSIST` that restores the value's original expiry.
     pub fn emit_deadline(&self, effects: &mut Effects) {
         effects.set_database(self.database);
         with_deadline_effect(self.key(), self.deadline_ms, |effect| effects.emit(effect));
@@ -116,7 +119,8 @@ impl Transfer {
 }
 
 impl Keyspace {
-    /// From which size on a value is large. Simulations set less, so that their small values are written in pieces.
+    /// Sets the size from which a value counts as large. Simulations lower it to exercise
+    /// incremental serialization with small values.
     pub fn set_large_value_bytes(&mut self, bytes: usize) {
         self.large_value_bytes = bytes.max(1);
     }
@@ -126,14 +130,16 @@ impl Keyspace {
         self.large_value_bytes * PIECE_FACTOR
     }
 
-    /// Whether `key` holds a value of more than one piece.
+    /// Whether the value at `key` exceeds [`Keyspace::piece_bytes`] and can be serialized
+    /// incrementally.
     pub fn has_pieces(&mut self, key: &[u8]) -> bool {
         let piece_bytes = self.piece_bytes();
         let entry = self.held_mut(key);
         entry.is_some_and(|entry| entry.has_pieces(piece_bytes))
     }
 
-    /// Begins to emit what rebuilds the value at `key`, but for its deadline. `None` if it cannot be cut into pieces.
+    /// Starts emitting effects that rebuild the value at `key`, without its deadline. Returns
+    /// `None` if the value cannot be serialized incrementally.
     pub fn begin_transfer(&mut self, key: &[u8], effects: &mut Effects) -> Option<Transfer> {
         effects.set_database(self.database);
         Transfer::begin(self.held_mut(key)?, key, effects)
@@ -159,7 +165,8 @@ impl Keyspace {
     }
 }
 
-/// Whether these effects, as one atomic write, only add to a value that is hidden before and after.
+/// Whether this atomic write only extends a partly transferred value, which stays hidden from
+/// clients by a deadline in the past.
 #[doc(hidden)]
 pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
     let (mut is_piece, mut ends_hidden, mut first) = (true, false, None);
@@ -168,7 +175,8 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
             let (database, request) = split_effect(effect);
             let key = key_of_effect(effect).unwrap_or_default();
             let first = first.get_or_insert_with(|| (database, key.to_vec()));
-            // A transfer begins with `DEL`, which may remove what clients have seen.
+            // The first write of a transfer does not qualify, because its `DEL` may remove a value
+            // that clients can see.
             is_piece &= (first.0, &first.1[..]) == (database, key) && request.at(0) != b"DEL";
             ends_hidden = request.at(0) == b"PEXPIREAT" && request.get(2) == Some(HIDDEN);
         });
@@ -176,8 +184,9 @@ pub fn is_hidden_piece(effects: Requests<'_>) -> bool {
     is_piece && ends_hidden
 }
 
-/// Whether these effects are a hidden piece that is enough work for one turn. A piece of short elements has few bytes, but takes
-/// as long to apply as any other.
+/// Whether these effects are a piece of a partly transferred value that is enough work for one
+/// event-loop iteration. A piece of short elements has few bytes, but takes as long to apply as any
+/// other.
 #[doc(hidden)]
 #[inline]
 pub fn is_full_piece(effects: Requests<'_>) -> bool {
@@ -186,7 +195,7 @@ pub fn is_full_piece(effects: Requests<'_>) -> bool {
     effects.bytes().len() >= LEAST_BYTES && is_hidden_piece(effects)
 }
 
-/// Gives `emit` the effect after which `key` has this deadline, or none.
+/// Calls `emit` with the `PEXPIREAT` or `PERSIST` that sets the expiry of `key` to `deadline_ms`.
 pub(super) fn with_deadline_effect(
     key: &[u8],
     deadline_ms: Option<i64>,

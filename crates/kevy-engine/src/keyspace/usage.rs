@@ -1,6 +1,7 @@
 //! Counts keys and bytes for each prefix of the [`ForeignKeys`].
 //!
-//! Every change of an entry is announced. So whatever the totals gain until the next announcement belongs to that key's prefix.
+//! Before an entry changes, its prefix becomes the current prefix. Any change in the keyspace's
+//! totals is charged to that prefix until the next one is selected.
 
 use super::{Entry, ForeignKeys, Keyspace};
 use crate::segmented::Place;
@@ -12,7 +13,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// Their number.
+    /// The number of keys.
     pub keys: usize,
     /// The number of keys with a deadline.
     pub expiring: usize,
@@ -24,11 +25,12 @@ pub struct Usage {
 pub(super) struct Shares {
     /// The usage of each prefix, followed by that of the keys that match none.
     by_prefix: Vec<Usage>,
-    /// The total usage of the foreign prefixes.
+    /// The total usage of the prefixes that other nodes own.
     foreign: Usage,
-    /// Bytes of own keys that are also left out of `own_usage`.
+    /// Bytes of locally owned keys that `own_usage` excludes as well.
     exempt_bytes: usize,
-    /// The prefix of the key that was announced last, and the totals at that moment.
+    /// The index of the prefix that changes are being charged to, and the keyspace's totals when it
+    /// was selected.
     changing: usize,
     before: Usage,
 }
@@ -57,7 +59,7 @@ impl Usage {
 }
 
 impl Keyspace {
-    /// The keys of all databases that are not foreign.
+    /// The count and size of the keys that this node owns, over all databases.
     #[inline]
     pub fn own_usage(&self) -> Usage {
         let all = Usage {
@@ -75,7 +77,7 @@ impl Keyspace {
         all.with(foreign, usize::saturating_sub)
     }
 
-    /// The bytes of the keys under one prefix of the foreign keys, or 0 while they are not foreign.
+    /// The memory used by the keys under `prefix` if another node owns it, and otherwise 0.
     #[doc(hidden)]
     pub fn foreign_bytes_under(&mut self, prefix: &[u8]) -> usize {
         if self.is_foreign(prefix) {
@@ -85,7 +87,7 @@ impl Keyspace {
         }
     }
 
-    /// The bytes of the keys under one prefix, whether they are foreign or not.
+    /// The memory used by the keys under `prefix`, whichever node owns it.
     #[doc(hidden)]
     pub fn bytes_under(&mut self, prefix: &[u8]) -> usize {
         let at = self.foreign.position(prefix);
@@ -112,7 +114,8 @@ impl Keyspace {
         }
     }
 
-    /// To be called before `key` is added.
+    /// Charges subsequent changes in usage to the prefix of `key`. Must be called before `key` is
+    /// added.
     #[inline]
     pub(super) fn attribute_to(&mut self, key: &[u8]) {
         if self.shares.is_some() {
@@ -120,7 +123,8 @@ impl Keyspace {
         }
     }
 
-    /// To be called before an entry is changed or removed.
+    /// Charges subsequent changes in usage to the entry's prefix. Must be called before the entry
+    /// is changed or removed.
     #[inline]
     pub(super) fn attribute_to_entry(&mut self, place: Place) {
         if self.shares.is_some()
@@ -130,7 +134,8 @@ impl Keyspace {
         }
     }
 
-    /// To be called before any keys are removed at once. Returns false if keys have several prefixes, so that they must be counted again.
+    /// Before a bulk removal, charges subsequent changes to the only prefix that has keys. Returns
+    /// false if several prefixes have keys; the caller must then recount them.
     pub(super) fn attribute_to_only_prefix(&mut self) -> bool {
         self.settle_shares(0);
         self.shares.as_mut().is_none_or(|shares| {
@@ -142,7 +147,8 @@ impl Keyspace {
         })
     }
 
-    /// Whether the counts allow for a key that is among `keys`, or for one that is not.
+    /// Whether a key may exist for which `keys.contains` equals `is_among`, judging only by the
+    /// per-prefix key counts.
     pub(super) fn may_hold(&mut self, keys: &ForeignKeys, is_among: bool) -> bool {
         self.settle_shares(0);
         let has_keys = |stem| {

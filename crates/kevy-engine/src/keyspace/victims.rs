@@ -1,4 +1,5 @@
-//! Finds the keys that a policy would miss least: the worst of one large sample over all databases (decision 0026).
+//! Chooses the keys to evict: the least valuable ones in one large sample over all databases
+//! (decision 0026).
 
 use super::access::TICKS_PER_SECOND;
 use super::{AccessReader, AccessTracking, Entry, Keyspace, Policy};
@@ -13,20 +14,24 @@ const VICTIMS: usize = 32;
 /// For each victim, this multiple of `maxmemory-samples` keys is compared. Sampling adjacent keys is much cheaper than
 /// random ones.
 const SAMPLE_FACTOR: usize = 3;
-/// Victims of equal scores are at most this part of a sample, so that their sizes still decide.
+/// When scores are tied, at most one in this many sampled keys is evicted, so that size can still
+/// break the tie.
 const TIED_PART: usize = 5;
-/// Under LRU, a size changes how long a key counts as idle by at most this part. So it decides only between keys of a similar age.
+/// Under LRU, a key's size scales its idle time by at most `1 / SIZE_PART`, so size decides only
+/// between keys of similar age.
 const SIZE_PART: u32 = 5;
 /// Caps the mean key size, so that weights stay within 32 bits.
 const MOST_MEAN_BYTES: usize = 1 << 30;
 /// Caps `maxmemory-samples`, since more samples hardly change the choice.
 const MOST_SAMPLES: u32 = 64;
-/// Where few keys may go, a smaller sample will do once this many entries were looked at.
+/// If few keys are evictable, a smaller sample is accepted after this many entries have been
+/// scanned.
 const SEARCHED_ENTRIES: usize = 16 * 1024;
-/// A lookup costs about as much as looking at this many entries in runs.
+/// A hash lookup costs about as much as scanning this many adjacent entries.
 const LOOKUP_COST: usize = 8;
 
-/// Keys to be evicted, the worst first. They are valid until the keyspace is used otherwise.
+/// Keys to evict, in eviction order. The list is valid only until the keyspace is used for anything
+/// else.
 #[derive(Debug)]
 pub struct Victims {
     /// The database and the hash of each victim.
@@ -42,8 +47,8 @@ impl Victims {
         self.cut
     }
 
-    /// The lowest score among three times as many candidates as there are victims. Another keyspace whose victims reach
-    /// it may evict too, so similar stores evict in parallel.
+    /// The lowest score among the top candidates, three times as many as the victims. Another shard
+    /// may evict too if its victims score at least this, so that similar shards evict in parallel.
     pub fn bar(&self) -> i64 {
         self.bar
     }
@@ -52,7 +57,8 @@ impl Victims {
 #[derive(Clone, Copy)]
 struct Candidate {
     score: i64,
-    /// Of keys with one score the heaviest go first: see [`AccessReader::rank`].
+    /// Breaks ties between equal scores: a higher weight is evicted first. See
+    /// [`AccessReader::rank`].
     weight: u32,
     database: u32,
     place: Place,
@@ -98,7 +104,8 @@ impl Keyspace {
         }
         let usual = self.eviction_samples.clamp(1, MOST_SAMPLES) as usize * SAMPLE_FACTOR;
         if self.tracker.tiny.is_some() {
-            // The sample is doubled here, because a key that is never used again stays until it is sampled.
+            // `allkeys-tinylfu` doubles the sample, because a key that is never used again stays
+            // until it is sampled.
             usual * 2
         } else if policy.tracking() == AccessTracking::Lfu {
             // A new key is evicted as soon as it is sampled, so larger samples would leave new hot keys too little time
@@ -222,7 +229,8 @@ impl Sample<'_> {
             .score
     }
 
-    /// Gives the `near` oldest candidates scores by idle time and size, which compare only with each other.
+    /// Rescores the `near` oldest candidates by idle time and size. The new scores are comparable
+    /// only with each other.
     fn weigh_by_size(&mut self, near: usize) {
         let (reader, mean) = (self.reader, self.mean_bytes);
         let (least, most) = (mean - mean / (SIZE_PART + 1), mean + mean / SIZE_PART);
@@ -233,7 +241,8 @@ impl Sample<'_> {
         }
     }
 
-    /// Takes one victim for each `per_victim` of `compared` keys, or more if the next ones are as bad. Three times as many set the bar.
+    /// Picks one victim per `per_victim` of the `compared` keys, or more if the next candidates
+    /// rank about the same. Also computes [`Victims::bar`].
     fn worst(mut self, compared: usize, per_victim: usize) -> Option<Victims> {
         let len = Some(self.candidates.len()).filter(|len| *len > 0)?;
         let count = compared.div_ceil(per_victim).min(len);

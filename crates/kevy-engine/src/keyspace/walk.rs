@@ -5,7 +5,7 @@ use crate::segmented::POSITIONS;
 use alloc::vec::Vec;
 use kevy_proto::slot::slot_of;
 
-/// Identifies one of several keyspaces that together form one.
+/// Identifies one shard of a sharded keyspace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Counts from 0; less than `count`.
@@ -25,8 +25,8 @@ impl Default for Partition {
     }
 }
 
-/// Where a `SCAN` over all partitions stands. As a number: `position << 12 | partition`, less than 2^52 so that clients
-/// whose numbers are doubles keep it whole; 0 is the start and the end.
+/// The position of a `SCAN` over all shards. Clients see `position << 12 | partition`, which is
+/// below 2^52 so that a double holds it exactly. 0 is both the start and the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     /// The hash position that comes next.
@@ -43,7 +43,7 @@ impl Cursor {
         usize::from(Self::from_external(external).partition)
     }
 
-    /// Reads a cursor as clients hold it.
+    /// Decodes the cursor number that a client sent.
     pub fn from_external(external: u64) -> Self {
         Self {
             position: external >> Self::PARTITION_BITS,
@@ -51,7 +51,7 @@ impl Cursor {
         }
     }
 
-    /// The cursor as clients hold it.
+    /// Encodes the cursor as the number that clients see.
     pub fn external(self) -> u64 {
         self.position << Self::PARTITION_BITS | u64::from(self.partition)
     }
@@ -75,18 +75,18 @@ impl Cursor {
     }
 }
 
-/// What one step of a scan gave.
+/// The result of one scan step.
 #[derive(Debug)]
 pub struct ScanStep<'a> {
     /// Entries in hash order.
     pub entries: Vec<&'a Entry>,
-    /// Where to go on.
+    /// The cursor for the next step.
     pub next: Cursor,
 }
 
 impl Keyspace {
-    /// One step of a scan from `cursor`: about `count` entries in hash order. An entry that is present from the first step
-    /// to the last is met at least once, whatever comes and goes meanwhile.
+    /// Returns about `count` entries in hash order, starting at `cursor`. An entry that exists
+    /// throughout the scan is returned at least once, regardless of other insertions and deletions.
     pub fn scan(&self, cursor: Cursor, count: usize) -> ScanStep<'_> {
         if cursor.partition != self.partition.index || cursor.position >= POSITIONS {
             let next = Cursor {
@@ -105,12 +105,13 @@ impl Keyspace {
         }
     }
 
-    /// The position of `key` in a scan: it is met by a step from a cursor at or before that.
+    /// The position of `key` in scan order. A scan from any cursor at or before this position
+    /// reaches the key.
     pub fn scan_position(&self, key: &[u8]) -> u64 {
         crate::segmented::position(self.table.hash(key))
     }
 
-    /// All entries, those included that have expired. The order is the hash's but for entries close to each other.
+    /// Iterates over all entries, including expired ones, in approximate hash order.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.table.iter()
     }
@@ -121,12 +122,12 @@ impl Keyspace {
         self.table.get(place)
     }
 
-    /// How many keys are in `slot`: a walk over all keys.
+    /// Counts the keys in `slot` by scanning all keys.
     pub fn count_in_slot(&self, slot: u16) -> usize {
         self.in_slot(slot).count()
     }
 
-    /// Up to `count` entries whose keys are in `slot`: a walk.
+    /// Finds up to `count` entries in `slot` by scanning the table.
     pub fn keys_in_slot(&self, slot: u16, count: usize) -> Vec<&Entry> {
         self.in_slot(slot).take(count).collect()
     }

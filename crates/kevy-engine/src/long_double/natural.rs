@@ -7,7 +7,8 @@ const DIGITS_PER_STEP: usize = 9;
 /// Ten to the power of [`DIGITS_PER_STEP`].
 const STEP: u32 = 1_000_000_000;
 
-/// A natural number. Its size is bounded by whoever builds it (the longest number text, the largest exponent).
+/// An arbitrary-precision natural number. Callers bound its size by limiting the text length and
+/// the exponent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Natural {
     /// Least significant limb first. Invariant: the last limb is not zero.
@@ -25,7 +26,7 @@ impl From<u64> for Natural {
 }
 
 impl Natural {
-    /// The number that the ASCII `digits` write.
+    /// Parses ASCII decimal digits.
     pub(super) fn from_digits(digits: impl Iterator<Item = u8>) -> Self {
         let mut natural = Self { limbs: Vec::new() };
         let (mut factor, mut term) = (1, 0);
@@ -84,7 +85,8 @@ impl Natural {
         (bits, dropped, rest || lost)
     }
 
-    /// Divides by `divisor`, which must not be zero: the quotient, which must be below 2^128, and whether a rest is left.
+    /// Divides by a nonzero `divisor`. Returns the quotient, which must be below 2^128, and whether
+    /// there is a remainder.
     pub(super) fn divide(mut self, divisor: &Self) -> (u128, bool) {
         let steps = (self.bit_length() + 1).saturating_sub(divisor.bit_length());
         debug_assert!(steps <= 128, "the quotient must fit");
@@ -207,7 +209,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn division_agrees_with_the_processor(dividend: u128, divisor in 1_u128..) {
+        fn division_matches_u128_division(dividend: u128, divisor in 1_u128..) {
             let (quotient, rest) = natural(dividend).divide(&natural(divisor));
             prop_assert_eq!(quotient, dividend / divisor);
             prop_assert_eq!(rest, dividend % divisor != 0);

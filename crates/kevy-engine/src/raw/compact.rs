@@ -1,4 +1,4 @@
-//! Bytes that need no allocation if they are few.
+//! A byte string that is stored inline if it is short.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ use core::ptr::slice_from_raw_parts_mut;
 const POINTER_BYTES: usize = size_of::<*mut u8>();
 /// Markers from this one on say that the bytes are on the heap.
 const ON_HEAP: u8 = 16;
-/// The marker of bytes whose length does not fit beside their address.
+/// The marker for a length too large to store next to the pointer. The bytes are then boxed twice.
 const BOXED: u8 = u8::MAX;
 /// The smallest length that needs the `BOXED` form.
 const BOXED_BYTES: usize = ((BOXED - ON_HEAP) as usize) << 8;
@@ -28,7 +28,7 @@ pub(crate) struct CompactBytes<const N: usize> {
 }
 
 impl<const N: usize> CompactBytes<N> {
-    /// The bytes of `parts`, one behind the other.
+    /// Concatenates `parts`.
     #[inline]
     pub(crate) fn concat(parts: &[&[u8]]) -> Self {
         let length = parts.iter().map(|part| part.len()).sum();
@@ -90,7 +90,8 @@ impl<const N: usize> CompactBytes<N> {
         unsafe { self.content.as_ptr().cast::<*mut T>().read_unaligned() }
     }
 
-    /// The first byte, or 0 if there is none. Owners keep their flags there, and this spares them working out the length.
+    /// The first byte, or 0 if there is none. Callers store flags there, and this reads them
+    /// without decoding the length.
     #[expect(clippy::inline_always, reason = "the call costs more than the body")]
     #[inline(always)]
     pub(crate) fn first_or_zero(&self) -> u8 {
@@ -111,7 +112,7 @@ impl<const N: usize> CompactBytes<N> {
         self.allocation().map_or(0, <*mut [u8]>::len)
     }
 
-    /// The bytes on the heap; none if they lie in here.
+    /// The bytes if they are on the heap, or an empty slice if they are inline.
     #[inline]
     pub(crate) fn heap(&self) -> &[u8] {
         if self.marker < ON_HEAP { &[] } else { self }

@@ -1,4 +1,4 @@
-//! One word that owns a box, or a few bytes with their length.
+//! A one-word pointer that owns either a box or a short byte string, whose length it also encodes.
 
 use alloc::alloc::{alloc, dealloc, handle_alloc_error};
 use alloc::boxed::Box;
@@ -10,7 +10,7 @@ use core::ptr::NonNull;
 
 /// The bit of the word that is set for bytes. Neither kind of allocation has an odd address.
 const IS_BYTES: NonZeroUsize = NonZeroUsize::MIN;
-/// The word of bytes is `[tag: 6 bits][length: 10][address: 48]`.
+/// For a byte string, the word's layout is `[tag: 6 bits][length: 10][address: 48]`.
 const ADDRESS_BITS: u32 = 48;
 const LENGTH_BITS: u32 = 10;
 const TAG_BITS: u32 = 6;
@@ -28,7 +28,7 @@ unsafe impl<T: Send> Send for Thin<T> {}
 // SAFETY: as for `Send`.
 unsafe impl<T: Sync> Sync for Thin<T> {}
 
-/// The bytes of a [`Thin`], and their owner's tag.
+/// The byte string in a [`Thin`], with its caller-defined tag.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShortBytes<'a> {
     pub(crate) tag: u8,
@@ -53,7 +53,8 @@ impl<T> Thin<T> {
         Self::of(NonNull::from(Box::leak(Box::new(value))).cast())
     }
 
-    /// `length` zeros, as `fill` leaves them. `None` if the allocator's addresses leave no bits for the tag and the length.
+    /// Allocates `length` zeroed bytes and lets `fill` write them. Returns `None` if the address
+    /// leaves no spare bits for the tag and length.
     ///
     /// # Panics
     /// If the tag or the length has too many bits.
@@ -88,7 +89,7 @@ impl<T> Thin<T> {
         self.word.addr().get() & IS_BYTES.get() != 0
     }
 
-    /// The allocation of a word of bytes, if they have one.
+    /// Decodes the word as a pointer to a byte string. Returns `None` for an empty string.
     #[inline]
     fn allocation(&self) -> Option<NonNull<[u8]>> {
         let length = (self.word.addr().get() >> ADDRESS_BITS) & ((1 << LENGTH_BITS) - 1);

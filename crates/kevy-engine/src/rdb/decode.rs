@@ -1,4 +1,4 @@
-//! From bytes to a value.
+//! Decodes values from the RDB format.
 
 use super::element::Element;
 use super::primitive::Reader;
@@ -15,7 +15,7 @@ use alloc::borrow::Cow;
 pub enum Decoded<'a> {
     /// A string.
     String(Cow<'a, [u8]>),
-    /// Anything else; never empty, but for streams.
+    /// A collection. Only a stream may be empty.
     Collection(Value),
 }
 
@@ -28,7 +28,8 @@ type Pair<'t> = &'t mut dyn FnMut(&[u8], &[u8]) -> Option<()>;
 /// Takes a member and its score.
 type Scored<'t> = &'t mut dyn FnMut(&[u8], f64) -> Option<()>;
 
-/// Reads a value of `kind`, stored as `limits` say. `None`: it is damaged, or empty though only a stream may be.
+/// Decodes a value of `kind`, choosing its in-memory encoding by `limits`. Returns `None` if it is
+/// corrupt, or is an empty collection other than a stream.
 pub fn decode<'a>(
     kind: Kind,
     reader: &mut Reader<'a>,
@@ -145,17 +146,17 @@ fn sorted_set(
     filled(all.into_set())
 }
 
-/// A number of strings.
+/// Reads a count and then that many strings, passing each to `take`.
 fn strings(reader: &mut Reader<'_>, take: One<'_>) -> Option<()> {
     (0..reader.length()?).try_for_each(|_| take(&reader.string()?))
 }
 
-/// The texts of elements.
+/// Passes each element to `take` as a string.
 fn elements<'a>(mut all: impl Iterator<Item = Element<'a>>, take: One<'_>) -> Option<()> {
     all.try_for_each(|element| element.with_text(&mut *take))
 }
 
-/// The texts of every two elements; `None` if one is left over.
+/// Passes the elements to `take` as pairs of strings. Returns `None` if their number is odd.
 fn pairs<'a>(mut all: impl Iterator<Item = Element<'a>>, take: Pair<'_>) -> Option<()> {
     while let Some(first) = all.next() {
         let second = all.next()?;
@@ -164,7 +165,7 @@ fn pairs<'a>(mut all: impl Iterator<Item = Element<'a>>, take: Pair<'_>) -> Opti
     Some(())
 }
 
-/// A node of a list: an element, or many in a listpack.
+/// Reads a quicklist node: one plain element, or a listpack of elements.
 fn list_node(reader: &mut Reader<'_>, push: One<'_>) -> Option<()> {
     match reader.length()? {
         1 => push(&reader.string()?),

@@ -1,4 +1,4 @@
-//! Elements packed one after the other in bytes, to be walked in both directions.
+//! Listpack elements, which can be traversed in both directions.
 //!
 //! ```text
 //! element  = [form and data][length of form and data: 1 to 5 bytes, read from the right]
@@ -12,13 +12,13 @@
 use crate::number::parse_i64;
 use alloc::vec::Vec;
 
-/// What Redis's header and end mark add to the bytes here.
+/// The combined size of a listpack's header and end mark, which this module omits.
 pub(crate) const FRAME_BYTES: usize = 7;
 
 /// One element: a string whose text is a 64-bit integer is kept as that integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Element<'a> {
-    /// An integer; its canonical text is the element's.
+    /// An integer, which stands for its canonical decimal string.
     Integer(i64),
     /// Any other string.
     Bytes(&'a [u8]),
@@ -41,7 +41,7 @@ impl Element<'_> {
         }
     }
 
-    /// The integer that the element is kept as.
+    /// The element's value, if it is encoded as an integer.
     pub(crate) fn integer(self) -> Option<i64> {
         match self {
             Self::Integer(number) => Some(number),
@@ -50,7 +50,7 @@ impl Element<'_> {
     }
 }
 
-/// Appends an element, its text in the form that is shortest.
+/// Appends an element in its shortest encoding.
 pub(crate) fn push(out: &mut Vec<u8>, element: Element<'_>) {
     match element {
         Element::Integer(number) => push_integer(out, number),
@@ -107,8 +107,8 @@ pub(crate) fn integer_bytes(number: i64) -> usize {
     }
 }
 
-/// Ends the element that began at `start`: writes its length so that it is read from the right, the high bit of a byte
-/// saying that more are to its left.
+/// Appends the trailing length of the element that began at `start`. It is read backwards: a byte's
+/// high bit means that more bytes precede it.
 fn push_length(out: &mut Vec<u8>, start: usize) {
     let length = out.len() - start;
     let bytes = length_bytes(length);
@@ -154,7 +154,8 @@ pub(crate) fn read(bytes: &[u8], at: usize) -> Option<(Element<'_>, usize)> {
     Some((element, at + length + length_bytes(length)))
 }
 
-/// A string of `length` bytes after a form of `form_bytes`, the first of which is not in `data`.
+/// Reads a string of `length` bytes after a header of `form_bytes` bytes. `data` starts after the
+/// header's first byte.
 fn read_bytes(data: &[u8], form_bytes: usize, length: usize) -> Option<(Element<'_>, usize)> {
     let string = data.get(form_bytes - 1..)?.get(..length)?;
     Some((Element::Bytes(string), form_bytes + length))
@@ -172,7 +173,7 @@ pub(crate) fn read_integer(bytes: &[u8], at: usize) -> Option<(i64, usize)> {
     Some((element.integer()?, next))
 }
 
-/// Where the element begins that ends at `end`; `None` at the start.
+/// The start offset of the element that ends at `end`, or `None` if there is none.
 pub(crate) fn before(bytes: &[u8], end: usize) -> Option<usize> {
     let (mut length, mut shift, mut at) = (0_usize, 0, end);
     loop {

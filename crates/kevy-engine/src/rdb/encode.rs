@@ -1,4 +1,4 @@
-//! From a value to bytes.
+//! Encodes values in the RDB format.
 
 use super::primitive::{put_bytes, put_length, put_string};
 use super::{Kind, intset, listpack, payload, stream};
@@ -12,9 +12,9 @@ use kevy_proto::resp::DoubleBuffer;
 /// A value in Redis's format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
-    /// How it is laid out.
+    /// The RDB type.
     pub kind: Kind,
-    /// What follows the kind.
+    /// The encoded value, without its type byte.
     pub bytes: Vec<u8>,
 }
 
@@ -56,7 +56,8 @@ impl Encoded {
         Some(Self { kind, bytes })
     }
 
-    /// All of `value`, in a kind that may be logged.
+    /// Encodes `value`, including expired hash fields, with an RDB type that every kevy release can
+    /// read from its log.
     pub(super) fn for_log(value: &Value) -> Option<Self> {
         Self::of_value(value.into(), i64::MIN, Kind::Stream3)
     }
@@ -90,7 +91,7 @@ fn string(out: &mut Vec<u8>, value: &[u8]) -> Kind {
 }
 
 fn list(out: &mut Vec<u8>, list: &List) -> Kind {
-    /// What precedes a listpack of elements.
+    /// The quicklist container type for a node that is a listpack.
     const PACKED: u64 = 2;
     put_length(out, list.runs().count() as u64);
     for run in list.runs() {
@@ -184,7 +185,8 @@ fn sorted_set(out: &mut Vec<u8>, set: &SortedSet) -> Kind {
     Kind::SortedSet
 }
 
-/// Whether a small collection is well below the 4 GiB of a listpack: its limits are settings.
+/// Whether a collection is well below a listpack's 4 GiB limit. High `*-max-listpack-*` settings
+/// could let it exceed that.
 fn fits_listpack(collection: &impl Collection) -> bool {
     const MOST_BYTES: usize = 1 << 30;
     collection.heap_bytes() < MOST_BYTES

@@ -1,16 +1,17 @@
-//! The kinds of values, as the byte before each says.
+//! The RDB value types and their type bytes.
 
 /// The newest RDB version of Redis that is known: that of Redis 8.8.
 const REDIS_VERSION: u16 = 14;
 /// The RDB version of Valkey 9. Valkey and Redis number their kinds alike up to [`Kind::Stream3`].
 pub(super) const VALKEY_VERSION: u16 = 80;
 
-/// Whether an RDB version came after those that are known. Formats only add records, so it is read until an unknown one comes.
+/// Whether an RDB version is newer than those that kevy knows. New versions only add record types,
+/// so such a file is read until an unknown record appears.
 pub fn is_newer(version: u16) -> bool {
     version > REDIS_VERSION && version != VALKEY_VERSION
 }
 
-/// How a value is laid out. The numbers are those of Redis's format.
+/// An RDB value type. The discriminants are Redis's type bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -46,7 +47,7 @@ pub enum Kind {
     SortedSetListpack = 17,
     /// A list of listpacks and single elements.
     ListListpacks = 18,
-    /// A stream that knows its counters (Redis 7.0).
+    /// A stream with its first id, highest deleted id and entry counters (Redis 7.0).
     Stream2 = 19,
     /// A set in a listpack (Redis 7.2).
     SetListpack = 20,
@@ -56,7 +57,7 @@ pub enum Kind {
     HashDeadlinesDraft = 22,
     /// [`Kind::HashDeadlinesListpack`] as the release candidates of Redis 7.4 wrote it.
     HashDeadlinesListpackDraft = 23,
-    /// A hash whose fields have deadlines: these, names and values as strings (Redis 7.4).
+    /// A hash with field deadlines: a deadline, a name and a value for each field (Redis 7.4).
     HashDeadlines = 24,
     /// A hash whose fields have deadlines, in a listpack (Redis 7.4).
     HashDeadlinesListpack = 25,
@@ -110,7 +111,7 @@ impl Kind {
         }
     }
 
-    /// The byte that says this kind.
+    /// The RDB type byte.
     pub fn to_byte(self) -> u8 {
         if self == Self::HashDeadlinesValkey {
             22
@@ -131,12 +132,13 @@ impl Kind {
         all.iter().position(|kind| *kind == self).map(|at| at + 1)
     }
 
-    /// Whether kevy 0.1.0 reads it, so that it may stand in a log.
+    /// Whether this RDB type may be written to kevy's log, which kevy 0.1.0 must be able to read.
     pub(super) fn may_be_logged(self) -> bool {
         matches!(self as u8, 0..=21 | 24 | 25)
     }
 
-    /// The first RDB version that has this kind, counting those that kevy writes only.
+    /// The first RDB version that has this type, but at least 10, the oldest version that kevy
+    /// writes.
     pub(super) fn version(self) -> u16 {
         match self {
             Self::HashDeadlinesValkey => VALKEY_VERSION,

@@ -1,10 +1,10 @@
-//! A whole listpack.
+//! Validating, reading and building complete listpacks.
 //!
 //! ```text
 //! [bytes of all of it: 4, little endian][number of elements: 2, little endian][element]..[ff]
 //! ```
 //!
-//! 65535 for the number says that there are as many or more: then they must be counted.
+//! An element count of 65535 means at least that many, so the elements must be counted.
 
 use super::element::{self, Element};
 use alloc::vec::Vec;
@@ -79,7 +79,7 @@ impl Builder {
         }
     }
 
-    /// Appends the element whose text this is.
+    /// Appends a string, encoded as an integer if it is one.
     pub(super) fn push(&mut self, text: &[u8]) {
         element::push_bytes(&mut self.bytes, text);
         self.count += 1;
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn more_elements_than_the_head_can_count_are_read() {
+    fn a_listpack_with_more_than_65535_elements_is_read() {
         let many = alloc::vec![&b"x"[..]; 70_000];
         let bytes = packed(&many);
         assert_eq!(bytes[4..6], [0xff, 0xff]);

@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-/// The most bytes that a copy of three bytes gives.
+/// The maximum output of one three-byte back-reference.
 const MOST_PER_COPY: usize = 264;
 
 /// Decompresses `packed`; `None` if it is damaged or does not give exactly `length` bytes.
@@ -58,11 +58,11 @@ fn copy_back(out: &mut Vec<u8>, back: usize, count: usize) -> Option<()> {
 mod tests {
     use super::*;
 
-    /// What redis-server 7.0.15 made of 168 bytes `abcabc...`.
+    /// 168 bytes of `abcabc...`, as compressed by redis-server 7.0.15.
     const PACKED: &[u8] = b"\x03abca\xe0\x99\x02\x01bc";
 
     #[test]
-    fn what_redis_packed_is_unpacked() {
+    fn decompresses_data_compressed_by_redis() {
         let plain = b"abc".repeat(56);
         assert_eq!(decompress(PACKED, 168), Some(plain));
     }

@@ -7,8 +7,9 @@
 //! * [`payload`]: the footer that makes a `DUMP` payload of a value.
 //! * [`file`]: the keys and their deadlines around the values; values look the same there.
 //!
-//! Everything is checked as Redis checks under `sanitize-dump-payload yes`: lengths, counts, order, duplicates. What does
-//! not hold is damage, never a panic, and nothing is allocated that is merely announced.
+//! Input is validated as under Redis's `sanitize-dump-payload yes`: lengths, counts, order and
+//! duplicates. Invalid input causes an error, never a panic, and no memory is allocated from a
+//! declared length alone.
 
 mod decode;
 pub(crate) mod element;

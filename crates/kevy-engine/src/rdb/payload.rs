@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use crc_fast::CrcAlgorithm;
 use kevy_proto::resp::ErrorReply;
 
-/// The newest version that kevy 0.1.0 reads, and so the newest in a log.
+/// The newest RDB version that kevy 0.1.0 reads. Payloads in the log must not be newer.
 const VERSION_LOGGED: u16 = 12;
 const BAD_FORMAT: ErrorReply = ErrorReply::text("ERR Bad data format");
 /// Version and checksum.
@@ -28,7 +28,8 @@ fn checksum(bytes: &[u8]) -> u64 {
     crc_fast::checksum(CHECKSUM, bytes)
 }
 
-/// Makes a payload of `value`, which begins with its kind, in RDB version `version`.
+/// Appends the RDB version and checksum to `value`, which begins with its type byte, to form a
+/// `DUMP` payload.
 pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value.reserve_exact(FOOTER_BYTES);
     value.extend_from_slice(&version.to_le_bytes());
@@ -37,7 +38,8 @@ pub fn seal(mut value: Vec<u8>, version: u16) -> Vec<u8> {
     value
 }
 
-/// The payload of an entry, as [`Encoded::of`] has its value.
+/// The `DUMP` payload of an entry: the output of [`Encoded::of`], followed by any active times of
+/// stream consumers.
 pub(crate) fn of(entry: &Entry, fields_now_ms: i64) -> Option<Vec<u8>> {
     let mut encoded = Encoded::of(entry, fields_now_ms)?;
     if let Some(times) = active_times(entry) {
@@ -70,8 +72,9 @@ fn open_with_version(payload: &[u8], may_be_newer: bool) -> Result<(&[u8], u16),
     }
 }
 
-/// The value in a payload and, if that is a collection, a payload of it that every release of kevy restores alike.
-/// Bytes after the value are ignored, as Redis ignores them, unless they are those of [`of`].
+/// Decodes a `DUMP` payload. For a collection, also returns a payload for the log that every kevy
+/// release restores identically. As in Redis, bytes after the value are ignored, except for the
+/// consumer times that [`of`] appends.
 pub(crate) fn restore<'a>(
     payload: &'a [u8],
     limits: &EncodingLimits,
@@ -91,7 +94,8 @@ pub(crate) fn restore<'a>(
     }
     match &decoded {
         Decoded::Collection(value) if !kind.may_be_logged() => {
-            // Read again: writing may reorder fields, and a replay must give the same value.
+            // Re-encode with an older RDB type, and store the value decoded from that: encoding may
+            // reorder fields, and a replay must produce the same value.
             let older = Encoded::for_log(value).ok_or(BAD_FORMAT)?;
             let Some(Decoded::Collection(value)) =
                 decode(older.kind, &mut Reader::new(&older.bytes), limits)

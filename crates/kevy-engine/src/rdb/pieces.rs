@@ -1,6 +1,6 @@
-//! A large value as it was at one moment, encoded a piece at a time while it goes on changing.
+//! Incremental point-in-time RDB encoding of a large value, while writes to it continue.
 //!
-//! It uses the kinds that begin with the number of elements and allow any order.
+//! It uses the RDB types that begin with an element count and allow the elements in any order.
 
 use super::file::FileVersion;
 use super::primitive::{put_length, put_string};
@@ -13,24 +13,26 @@ use crate::{Effects, double};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// The encoder of one value. Dropping it ends the capture.
+/// The incremental encoder of one value. Dropping it stops the value from saving old data for it.
 #[derive(Debug)]
 pub(crate) struct Pieces {
     reader: Reader,
     kind: Kind,
-    /// Fields of a hash that have expired by then are left out.
+    /// Hash fields that have expired at this time are omitted.
     now_ms: i64,
     /// No field has an earlier deadline.
     first_deadline: i64,
-    /// What follows the last piece.
+    /// The bytes to append after the last element, such as a stream's groups.
     trailer: Vec<u8>,
-    /// Empty between pieces. A new buffer would grow through many size classes of the allocator for each.
+    /// A scratch buffer, empty between calls. It is reused because a new one would be reallocated
+    /// many times for each piece.
     effects: Effects,
 }
 
 impl Pieces {
-    /// Begins to capture the value of `entry`, and appends what precedes its elements. `None` if it cannot be cut, or if
-    /// nothing is left of it at `now_ms`.
+    /// Starts a point-in-time encoding of `entry`, and appends the value's header to `out`. Returns
+    /// `None` if the value cannot be encoded incrementally, or is a hash whose fields have all
+    /// expired at `now_ms`.
     pub(crate) fn begin(
         entry: &mut Entry,
         version: FileVersion,
@@ -81,7 +83,8 @@ impl Pieces {
         self.kind
     }
 
-    /// Appends about `bytes` more. `None` if `entry` has another value.
+    /// Appends about `bytes` more of the value. Returns `None` if the value of `entry` has been
+    /// replaced.
     pub(crate) fn advance(
         &mut self,
         entry: &mut Entry,
@@ -105,7 +108,8 @@ impl Pieces {
         Some(piece)
     }
 
-    /// Appends the elements that `effects` add.
+    /// Converts the commands in `self.effects`, such as `RPUSH` and `HSET`, to RDB elements and
+    /// appends them.
     fn put_elements(&self, out: &mut Vec<u8>) -> Option<()> {
         let (effects, mut deadlines) = (&self.effects, BTreeMap::new());
         for effect in effects

@@ -1,4 +1,4 @@
-//! What values are made of: lengths, strings, numbers.
+//! The primitives of the RDB format: lengths, strings and numbers.
 //!
 //! ```text
 //! string = [length][bytes]                    length: 00xxxxxx | 01xxxxxx +1 | 10000000 +4 | 10000001 +8 (big endian)
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 /// The longest string that is tried as an integer, as in Redis: the longest 32-bit integer.
 const INTEGER_CHARS: usize = 11;
 
-/// Reads one thing after the other; `None` says that the bytes are damaged.
+/// A cursor over RDB data. Its methods return `None` for corrupt or truncated input.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -46,7 +46,7 @@ impl<'a> Reader<'a> {
         Some(*bytes)
     }
 
-    /// So many bytes.
+    /// Reads `count` raw bytes.
     pub fn bytes(&mut self, count: u64) -> Option<&'a [u8]> {
         let (bytes, rest) = self.rest.split_at_checked(usize::try_from(count).ok()?)?;
         self.rest = rest;
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A string, however it is written.
+    /// Reads a string in any encoding: plain, integer or LZF.
     pub fn string(&mut self) -> Option<Cow<'a, [u8]>> {
         let whole = self.rest;
         match self.byte()? {
@@ -85,13 +85,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A double in binary that is a number.
+    /// Reads a binary double, rejecting NaN.
     pub(super) fn double(&mut self) -> Option<f64> {
         let number = f64::from_le_bytes(self.array()?);
         (!number.is_nan()).then_some(number)
     }
 
-    /// A double as text that is a number.
+    /// Reads a textual double, rejecting NaN.
     pub(super) fn double_text(&mut self) -> Option<f64> {
         match self.byte()? {
             255 => Some(f64::NEG_INFINITY),
@@ -111,7 +111,7 @@ fn decimal(number: i64) -> Cow<'static, [u8]> {
     Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec())
 }
 
-/// Appends a string; one that is a 32-bit integer as that.
+/// Appends a string, using the integer encoding if it is a 32-bit integer.
 pub fn put_string(out: &mut Vec<u8>, value: &[u8]) {
     let short = (value.len() <= INTEGER_CHARS).then_some(value);
     let integer = short
@@ -136,7 +136,7 @@ fn put_integer(out: &mut Vec<u8>, integer: i32) {
     }
 }
 
-/// Appends a string as it is.
+/// Appends a string in the plain, length-prefixed encoding.
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_length(out, bytes.len() as u64);
     out.extend_from_slice(bytes);

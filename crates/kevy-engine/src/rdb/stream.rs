@@ -1,4 +1,4 @@
-//! Streams.
+//! The RDB encoding of streams.
 //!
 //! ```text
 //! stream   = [number of nodes]([first id, as a string][listpack])..[entries][last id] counters groups producers
@@ -10,7 +10,7 @@
 //! producers = [seconds][most ids][number]([name][number]([its id][id])..)..[added][duplicates]      since kind 4
 //! ```
 //!
-//! An id is two lengths, but 16 bytes in big endian order where it says so.
+//! An id is encoded as two RDB lengths, except that `[id: 16]` means 16 big-endian bytes.
 
 use super::primitive::{Reader, put_bytes, put_length, put_string};
 use super::{Kind, listpack};
@@ -26,7 +26,8 @@ const ID_BYTES: usize = 16;
 
 /// Reads a stream; `None` if it is damaged.
 pub(super) fn decode(kind: Kind, reader: &mut Reader<'_>) -> Option<Stream> {
-    // The blocks come before the ids that they are checked against.
+    // Collect the blocks first, since the ids that they are validated against come later in the
+    // input.
     let mut nodes = Vec::new();
     for _ in 0..reader.length()? {
         nodes.push(node(reader)?);
@@ -57,7 +58,7 @@ pub(super) fn decode(kind: Kind, reader: &mut Reader<'_>) -> Option<Stream> {
     Some(stream)
 }
 
-/// kevy has no idempotent producers (`XADD .. IDMP`).
+/// Skips a stream's idempotent producers (`XADD .. IDMP`), which kevy does not support.
 fn skip_producers(reader: &mut Reader<'_>) -> Option<()> {
     reader.length()?;
     reader.length()?;
@@ -130,7 +131,7 @@ fn consumer(
 ) -> Option<()> {
     let name = reader.string()?;
     let seen_ms = reader.milliseconds()?;
-    // When the consumer was last given something; -1: never.
+    // The active time is when the consumer last received an entry, or -1 for never.
     let active_ms = if kind.stream_format() >= Some(3) {
         Some(reader.milliseconds()?)
     } else {
@@ -178,7 +179,7 @@ pub(super) fn put_node(out: &mut Vec<u8>, base: StreamId, block: &Block) {
     put_bytes(out, &packed.finish());
 }
 
-/// Appends what follows the nodes.
+/// Appends the stream's length, ids, counters and groups, which follow its entries.
 pub(super) fn put_trailer(out: &mut Vec<u8>, stream: &Stream, kind: Kind) {
     let entries = stream.entries();
     put_length(out, entries.len());

@@ -44,7 +44,7 @@ pub(super) fn line(keyspace: &mut Keyspace, line: &str) -> Vec<u8> {
     run(keyspace, &words)
 }
 
-/// The keys of every type in both encodings, by the commands that make them.
+/// Named examples of every type in small and large encodings, each as the commands that create it.
 pub(super) fn examples() -> Vec<(&'static str, Vec<String>)> {
     let many = |command: &str, each: fn(usize) -> String| {
         let elements: Vec<String> = (0..700).map(each).collect();
@@ -117,7 +117,7 @@ pub(super) fn examples() -> Vec<(&'static str, Vec<String>)> {
     ]
 }
 
-/// What can be seen of `k`.
+/// The client-visible type and contents of the key `k`.
 pub(super) fn shown(keyspace: &mut Keyspace) -> Vec<Vec<u8>> {
     let kind = line(keyspace, "TYPE k");
     let looks: &[&str] = match &kind[..] {
@@ -201,11 +201,11 @@ fn value(kind: Kind, bytes: &[u8]) -> Option<Value> {
     }
 }
 
-/// "a" and 300 as a string with a ziplist in it.
+/// An RDB string that holds a ziplist of "a" and 300.
 const ZIPLIST: &[u8] = b"\x12\x12\0\0\0\x0d\0\0\0\x02\0\x00\x01a\x03\xc0\x2c\x01\xff";
 
 #[test]
-fn older_kinds_are_read() {
+fn older_rdb_types_are_decoded() {
     for (kind, bytes, encoding) in [
         (Kind::List, &b"\x02\x01a\xc0\x05"[..], Encoding::Listpack),
         (Kind::ListZiplist, ZIPLIST, Encoding::Listpack),
@@ -239,7 +239,7 @@ fn older_kinds_are_read() {
 }
 
 #[test]
-fn what_redis_refuses_is_refused() {
+fn empty_duplicated_or_malformed_collections_are_rejected() {
     let pack = |elements: &[&[u8]]| {
         let mut packed = listpack::Builder::new();
         elements.iter().for_each(|e| packed.push(e));

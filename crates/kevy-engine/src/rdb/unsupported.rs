@@ -4,10 +4,10 @@ use super::Reader;
 use super::file::ModuleId;
 use core::fmt;
 
-/// The bytes before values of modules, in the format of before Redis 4 and in that since.
+/// The RDB type bytes of module values, before and since Redis 4.
 pub(super) const MODULE_1: u8 = 6;
 pub(super) const MODULE_2: u8 = 7;
-/// The byte before an array.
+/// The RDB type byte of an array.
 pub(super) const ARRAY: u8 = 28;
 
 /// A type that kevy does not have.
@@ -27,7 +27,8 @@ impl UnsupportedType {
         Self::read(reader.byte()?, &mut reader)
     }
 
-    /// The type of the value that `reader` reads, which came behind the byte `kind`.
+    /// Identifies an unsupported type from its type byte `kind`. `reader` must be at the start of
+    /// the value.
     pub(super) fn read(kind: u8, reader: &mut Reader<'_>) -> Option<Self> {
         match kind {
             MODULE_2 => reader.length().map(|id| Self::Module(ModuleId(id))),

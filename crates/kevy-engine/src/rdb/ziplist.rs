@@ -1,4 +1,4 @@
-//! A ziplist: what listpacks were before Redis 7.0.
+//! Ziplists, which Redis 7.0 replaced with listpacks.
 //!
 //! ```text
 //! [bytes of all of it: 4][offset of the last entry: 4][number of entries: 2][entry]..[ff]          little endian
@@ -7,7 +7,7 @@
 //! integers c0 +2 | d0 +4 | e0 +8 | f0 +3 | fe +1 (little endian) | f1..fd: 0 to 12
 //! ```
 //!
-//! 65535 for the number says that there are as many or more.
+//! An entry count of 65535 means at least that many.
 
 use super::element::Element;
 
@@ -15,7 +15,7 @@ use super::element::Element;
 const HEAD_BYTES: usize = 10;
 /// Ends a ziplist.
 const END: u8 = 0xff;
-/// Says that the length of the entry before follows in four bytes.
+/// Marks that the previous entry's length follows in four bytes.
 const LONG_BEFORE: u8 = 0xfe;
 /// The entry count which means that the entries must be counted.
 const UNCOUNTED: u16 = u16::MAX;
@@ -58,7 +58,7 @@ impl<'a> Entries<'a> {
         Some((count, last))
     }
 
-    /// The length of the entry before, and this one.
+    /// Reads the next entry. Returns the previous-entry length stored in it, and its element.
     fn step(&mut self) -> Option<(usize, Element<'a>)> {
         let (&before, rest) = self.rest.split_first()?;
         let (before, rest) = if before == LONG_BEFORE {
@@ -81,7 +81,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 }
 
-/// An entry without the length before it, and what follows.
+/// Decodes an entry, starting after its previous-entry length. Also returns the remaining bytes.
 fn read(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
     let (&form, rest) = bytes.split_first()?;
     match form {
@@ -127,7 +127,7 @@ mod tests {
     const EXAMPLE: &[u8] = b"\x1c\0\0\0\x0e\0\0\0\x03\0\0\xf3\x02\xf6\x02\x0bHello World\xff";
 
     #[test]
-    fn the_example_is_read() {
+    fn decodes_the_example_from_the_ziplist_specification() {
         let expected = [
             Element::Integer(2),
             Element::Integer(5),

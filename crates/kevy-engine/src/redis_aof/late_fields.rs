@@ -1,4 +1,5 @@
-//! Fields of hashes whose deadline has passed when a request to change it arrives from the primary. This module may change.
+//! Handles replicated changes to the deadline of a hash field that has already expired on this
+//! replica. This module's API may change.
 //!
 //! The primary skips expired fields, but propagates the whole request: Redis an `HPERSIST`, and Valkey an `HPEXPIREAT` too. Its stream
 //! does not tell whether a field had expired there, or whether the request has only arrived late. Such a field therefore keeps its
@@ -16,9 +17,9 @@ use kevy_proto::time::UnixMillis;
 
 /// How far the primary's clock may be ahead of this node's.
 const CLOCK_SKEW_MS: i64 = 50;
-/// How many bytes of changes wait at most.
+/// The memory limit for deferred deadline changes.
 const MOST_BYTES: usize = 16 * 1024 * 1024;
-/// What a change costs besides its names.
+/// The memory charged for each deferred change, in addition to its key and field name.
 const OVERHEAD_BYTES: usize = 128;
 
 /// A field of a hash.
@@ -35,12 +36,14 @@ pub struct FieldId {
 /// A change of a field's deadline, in Unix milliseconds.
 #[derive(Clone, Copy, Debug)]
 struct Change {
-    /// The deadline in this copy. If the field gets another or goes, the stream has overtaken the change.
+    /// The field's deadline on this replica. If a later replicated write changes it or deletes the
+    /// field, this change is obsolete.
     held: i64,
-    /// The deadline at the primary, if the field was alive there.
+    /// The new deadline, which applies if the field had not expired on the primary.
     wanted: Option<i64>,
     arrival: UnixMillis,
-    /// The primary was asked for the field under its present name, so the answer concerns this change.
+    /// Whether the primary has been queried for the field under its current key, so that its answer
+    /// applies to this change.
     is_asked: bool,
 }
 
@@ -50,18 +53,20 @@ type Changes = BTreeMap<FieldId, Change>;
 #[derive(Debug, Default)]
 pub struct LateFields {
     unconfirmed: Changes,
-    /// The primary has said that it lacks these fields. They are kept until the stream removes them, because the answer may be
-    /// ahead of the stream: a `RENAME` that is still to come makes it void.
+    /// Changes to fields that the primary reported as missing. They are kept until replication
+    /// deletes the field, because the answer may be ahead of the replication stream: the key may
+    /// only have been renamed.
     denied: Changes,
     bytes: usize,
 }
 
-/// What becomes of a request.
+/// How a replica must apply a replicated change of field deadlines.
 #[derive(Debug)]
 pub enum Screened {
     /// The request is applied unchanged.
     Whole,
-    /// It is applied as it is, although it may revive a field, because too many changes wait.
+    /// The request is applied unchanged, although it may revive an expired field, because the
+    /// memory limit for deferred changes is reached.
     Unchecked,
     /// These requests are applied in its place.
     Replaced(Vec<RequestBuffer>),
@@ -76,7 +81,7 @@ impl FieldId {
         }
     }
 
-    /// What it counts towards limits.
+    /// The memory charged for a deferred change to this field.
     pub fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.key.len() + self.name.len()
     }
@@ -95,12 +100,13 @@ impl LateFields {
         !self.unconfirmed.is_empty()
     }
 
-    /// Whether nothing is kept.
+    /// Whether there are no deferred changes, either unconfirmed or denied.
     pub fn is_empty(&self) -> bool {
         self.bytes == 0
     }
 
-    /// Takes over those changes of a request that may revive a field. `keyspace` holds the request's key.
+    /// Defers the deadline changes in a replicated request that could revive an expired field, and
+    /// returns what to apply now. `keyspace` must own the request's key.
     pub fn screen(
         &mut self,
         keyspace: &Keyspace,
@@ -115,7 +121,8 @@ impl LateFields {
         let Some(hash) = hash_at(keyspace, key) else {
             return Screened::Whole;
         };
-        // A change that the stream has overtaken must not count again if this request brings the old deadline back.
+        // Drop obsolete deferred changes first. Otherwise they would look valid again if this
+        // request restores the field's old deadline.
         if !self.is_empty() {
             for name in change.names.iter() {
                 self.revalidate(keyspace, &FieldId::new(database, key, name));
@@ -170,17 +177,19 @@ impl LateFields {
         Screened::Replaced(requests)
     }
 
-    /// The fields whose changes wait for an answer, each with the time at which it began to.
+    /// The fields that await the primary's confirmation, each with the time at which its change
+    /// arrived.
     pub fn unconfirmed(&self) -> impl Iterator<Item = (&FieldId, UnixMillis)> {
         (self.unconfirmed.iter()).map(|(field, change)| (field, change.arrival))
     }
 
-    /// The fields that the primary lacks, and that its stream has not removed yet.
+    /// The fields that the primary reported as missing, but that replication has not deleted yet.
     pub fn denied(&self) -> impl Iterator<Item = &FieldId> {
         self.denied.keys()
     }
 
-    /// Forgets the change of a field if the stream has overtaken it. Returns whether the change still waits.
+    /// Drops a field's deferred change if a later replicated write has superseded it. Returns
+    /// whether the change is still pending.
     pub fn revalidate(&mut self, keyspace: &Keyspace, field: &FieldId) -> bool {
         let is_current = self
             .change_of(field)
@@ -191,31 +200,33 @@ impl LateFields {
         is_current
     }
 
-    /// The primary is asked for the field.
+    /// Records that the primary has been asked whether the field exists.
     pub fn note_asked(&mut self, field: &FieldId) {
         if let Some(change) = self.unconfirmed.get_mut(field) {
             change.is_asked = true;
         }
     }
 
-    /// Whether the primary's answer for the field still concerns the change that waits.
+    /// Whether the query sent to the primary still applies to the field's deferred change.
     pub fn awaits_answer(&self, field: &FieldId) -> bool {
         self.unconfirmed.get(field).is_some_and(|it| it.is_asked)
     }
 
-    /// The field is alive. Returns the request that gives it its deadline, unless the stream has overtaken the change.
+    /// Handles the primary's answer that the field exists. Returns the request that applies the
+    /// deferred deadline, unless a later write has superseded it.
     pub fn confirm(&mut self, keyspace: &Keyspace, field: &FieldId) -> Option<RequestBuffer> {
         let change = self.remove(field)?;
         (change.is_current(keyspace, field))
             .then(|| request_for(&field.key, &field.name, change.wanted))
     }
 
-    /// The primary lacks the field.
+    /// Handles the primary's answer that the field does not exist.
     pub fn deny(&mut self, field: &FieldId) {
         self.denied.extend(self.unconfirmed.remove_entry(field));
     }
 
-    /// An `HSETEX` was applied. It overtakes the changes of its fields, even if it gives them the deadline that they had here.
+    /// Drops the deferred changes of the fields that an `HSETEX` without `KEEPTTL` has set, even if
+    /// their deadlines stayed the same.
     pub fn overwrite_fields(&mut self, database: u32, args: Args<'_>) {
         let options = args
             .iter()
@@ -231,14 +242,16 @@ impl LateFields {
         }
     }
 
-    /// A key of a database has got another value.
+    /// Drops the deferred changes of a key whose value was replaced. `place` is its database and
+    /// name.
     pub fn overwrite_key(&mut self, place: (u32, &[u8])) {
         for (field, _) in self.changes_of(place) {
             self.remove(&field);
         }
     }
 
-    /// A hash was copied or moved, each place being a database and a key. The changes at its old place lapse if it has left.
+    /// Copies the deferred changes of a hash that was copied or moved. `from` and `to` are each a
+    /// database and a key. After a move, `revalidate` drops the source's changes.
     pub fn copy_key(&mut self, from: (u32, &[u8]), to: (u32, &[u8])) {
         let copies = self.changes_of(from);
         self.overwrite_key(to);
@@ -248,7 +261,8 @@ impl LateFields {
         }
     }
 
-    /// Two databases have changed places.
+    /// Updates the deferred changes after a `SWAPDB`. The primary must be queried again for the
+    /// affected fields.
     pub fn swap_databases(&mut self, one: u32, other: u32) {
         let is_swapped = |it: &FieldId, _: &mut Change| [one, other].contains(&it.database);
         let mut swapped: Vec<_> = self.denied.extract_if(.., is_swapped).collect();
@@ -315,7 +329,8 @@ mod tests {
     use alloc::string::String;
     use kevy_proto::time::Now;
 
-    /// A follower at 10 s, with hashes whose fields are named after their deadlines.
+    /// A replica whose clock reads 10 s, with hashes whose fields are named after their deadlines
+    /// in milliseconds.
     struct Follower {
         keyspace: Keyspace,
         late: LateFields,
@@ -351,7 +366,7 @@ mod tests {
             .unwrap();
         }
 
-        /// What is applied at once.
+        /// Screens a replicated request, and describes the part that is applied immediately.
         fn receive(&mut self, line: &str) -> String {
             let request = RequestBuffer::from_slices(line.split(' ').map(str::as_bytes));
             match self
@@ -364,7 +379,7 @@ mod tests {
             }
         }
 
-        /// What is applied if the primary has all fields.
+        /// Confirms all deferred changes, and returns the resulting requests as text.
         fn confirm_all(&mut self) -> String {
             let fields: Vec<FieldId> = self.late.unconfirmed().map(|it| it.0.clone()).collect();
             let confirm = |field| self.late.confirm(&self.keyspace, field);
@@ -465,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denied_field_is_queried_again_after_its_hash_moves() {
+    fn a_field_missing_on_the_primary_is_queried_again_after_its_hash_moves() {
         let mut follower = Follower::new();
         follower.receive("HPERSIST h FIELDS 2 1 50000");
         follower.late.deny(&FieldId::new(0, b"h", b"1"));

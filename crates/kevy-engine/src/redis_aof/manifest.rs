@@ -6,7 +6,7 @@
 //! file appendonly.aof.2.incr.aof seq 2 type i        increments, in order
 //! ```
 //!
-//! A name with strange characters stands in double quotes, as Redis quotes them.
+//! A name with special characters is enclosed in double quotes, with Redis's escapes.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,16 +14,16 @@ use alloc::vec::Vec;
 /// The longest manifest that is read: Redis's have three lines.
 pub const MANIFEST_MAX_BYTES: usize = 1 << 20;
 
-/// The files that count, in the order in which they are read.
+/// The files of a multi-part AOF, in loading order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
-    /// What the increments build on.
+    /// The base file.
     pub base: Option<String>,
-    /// What was done since, in order.
+    /// The incremental files, oldest first.
     pub increments: Vec<String>,
 }
 
-/// Why a text is no manifest.
+/// An error in an AOF manifest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {what}")]
 pub struct ManifestFault {
@@ -78,7 +78,7 @@ struct Line {
     kind: char,
 }
 
-/// `name value` pairs in any order. Names that are not known are left out, as Redis leaves them out.
+/// Parses a line of `name value` pairs in any order. Unknown names are ignored, as in Redis.
 fn line_of(line: &str) -> Result<Line, &'static str> {
     const STRANGE: &str = "not \"file NAME seq NUMBER type b|h|i\"";
     let (mut name, mut sequence, mut kind) = (None, None, None);
@@ -105,7 +105,7 @@ fn line_of(line: &str) -> Result<Line, &'static str> {
     })
 }
 
-/// The first word, and what follows it and its spaces.
+/// Splits off the first word, and skips the spaces after it.
 fn word(text: &str) -> Option<(String, &str)> {
     if let Some(quoted) = text.strip_prefix('"') {
         return self::quoted(quoted);
@@ -114,7 +114,7 @@ fn word(text: &str) -> Option<(String, &str)> {
     (!word.is_empty()).then(|| (word.to_string(), rest.trim_start()))
 }
 
-/// A word in quotes, the first of which is passed already.
+/// Parses a quoted word. `text` starts after the opening quote.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
@@ -137,7 +137,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     apart.then(|| (word, rest.trim_start()))
 }
 
-/// What stands behind a backslash.
+/// Decodes the escape sequence after a backslash.
 fn escape(rest: &[u8]) -> Option<(u8, &[u8])> {
     let (&byte, after) = rest.split_first()?;
     let plain = match byte {
@@ -163,7 +163,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_redis_writes_is_read() {
+    fn parses_a_manifest_with_history_files_and_quoted_names() {
         let text = "file a.2.base.rdb seq 2 type b\nfile a.1.incr.aof seq 1 type h\n\
                     file a.2.incr.aof seq 2 type i\nfile \"a b\\x41\\\".incr\" seq 3 type i startoffset 7\n";
         let manifest = Manifest::parse(text).unwrap();

@@ -1,4 +1,5 @@
-//! Requests that Redis logs and replicates, and that kevy has no command for, or whose command does not say everything.
+//! Translates requests in Redis's AOF and replication stream that kevy has no command for, or that
+//! its command would not reproduce exactly.
 
 use crate::keyspace::Entry;
 use crate::number::parse_i64;
@@ -13,7 +14,7 @@ use core::ops::Range;
 use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 
-/// The commands that write the types which Redis has without further modules.
+/// The write commands of each built-in Redis type that kevy lacks.
 const WRITERS: [(&str, &[&str]); 2] = [
     (
         "array",
@@ -34,7 +35,8 @@ fn is(word: &[u8], name: &str) -> bool {
     word.eq_ignore_ascii_case(name.as_bytes())
 }
 
-/// The type of the key at argument 1, if the request writes one that kevy does not have.
+/// If the request writes a value of a type that kevy lacks, returns the type's name. The key is
+/// argument 1.
 pub fn unsupported_type(args: Args<'_>) -> Option<String> {
     let (name, _key) = (args.at(0), args.get(1)?);
     if is(name, "RESTORE") {
@@ -69,13 +71,13 @@ fn producer_of(args: Args<'_>) -> Option<(Range<usize>, &[u8])> {
     }
 }
 
-/// Whether the command is an `XADD` that its producer had sent before, and that added nothing.
-/// Redis passes it on with the id `*`.
+/// Whether the command is a duplicate idempotent `XADD`, which added nothing. Redis propagates it
+/// with the id `*`.
 pub fn is_repeated_entry(args: Args<'_>) -> bool {
     producer_of(args).is_some_and(|(_, id)| id == b"*")
 }
 
-/// An `XADD` without its producer, if it has one.
+/// Removes the `IDMP` or `IDMPAUTO` option from an `XADD`. Returns `None` if it has neither.
 pub fn without_producer(args: Args<'_>) -> Option<RequestBuffer> {
     let (producer, _) = producer_of(args)?;
     let words = args
@@ -85,8 +87,8 @@ pub fn without_producer(args: Args<'_>) -> Option<RequestBuffer> {
     Some(RequestBuffer::from_slices(words))
 }
 
-/// Whether the command is the `XCLAIM` by which Redis 7.0 tells of an entry that `XREADGROUP` has
-/// delivered.
+/// Whether the command is the `XCLAIM` that Redis 7.0 propagates for each entry that `XREADGROUP`
+/// delivers.
 pub fn is_delivery(args: Args<'_>) -> bool {
     args.len() == 14
         && is(args.at(0), "XCLAIM")
@@ -94,7 +96,8 @@ pub fn is_delivery(args: Args<'_>) -> bool {
         && args.at(13) == args.at(5)
 }
 
-/// Counts [such an entry](is_delivery) as read. The `XCLAIM` alone would leave the group's lag too high for good.
+/// Advances the group's entries-read counter for a [propagated delivery](is_delivery). The `XCLAIM`
+/// alone would leave the group's lag permanently too high.
 pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects: &mut Effects) {
     let (key, name) = (args.at(1), args.at(2));
     let Some(id) = id_of(&String::from_utf8_lossy(args.at(5))) else {
@@ -123,15 +126,16 @@ pub fn count_delivery(keyspace: &mut Keyspace, now: Now, args: Args<'_>, effects
     }
 }
 
-/// Whether a Redis of this version lowers the `ENTRIESREAD` of an `XGROUP` to the entries ever added. It propagates the request
-/// as it was given.
+/// Whether this Redis version caps `XGROUP`'s `ENTRIESREAD` at the number of entries ever added. It
+/// still propagates the uncapped request.
 #[doc(hidden)]
 pub fn limits_entries_read(version: &[u8]) -> bool {
     let major = version.split(|byte| *byte == b'.').next();
     matches!(major.and_then(parse_i64), Some(8..))
 }
 
-/// An `XGROUP CREATE` or `SETID` with the `ENTRIESREAD` that [such a Redis](limits_entries_read) has made of it.
+/// Caps the `ENTRIESREAD` of an `XGROUP CREATE` or `SETID`, as [Redis 8 and
+/// later](limits_entries_read) do.
 #[doc(hidden)]
 pub fn with_entries_read_limited(keyspace: &Keyspace, args: Args<'_>) -> Option<RequestBuffer> {
     if !is(args.at(0), "XGROUP") {
@@ -174,7 +178,8 @@ pub fn xnack(
     let released = keyspace.edit(key, now, effects, release)?.flatten();
     let released = released.ok_or(ErrorReply::text("NOGROUP No such key or consumer group"))?;
     if released.iter().any(|one| one.is_deleted) {
-        // `XCLAIM` would drop an entry that is deleted.
+        // Log the whole stream, because replaying an `XCLAIM` would drop a pending entry that was
+        // deleted from the stream.
         if let Some(entry) = keyspace.held(key) {
             entry.emit_effects(effects);
         }
@@ -196,7 +201,7 @@ pub fn xnack(
     Ok(())
 }
 
-/// An entry that anybody may claim now.
+/// A pending entry that `XNACK` has released for any consumer to claim.
 struct Released {
     id: StreamId,
     deliveries: i64,
@@ -208,7 +213,7 @@ struct Nack {
     ids: Vec<StreamId>,
     /// The count of deliveries, if it is set.
     deliveries: Option<i64>,
-    /// The last delivery does not count.
+    /// `SILENT`: the delivery count is decremented.
     is_silent: bool,
     force: bool,
 }

@@ -13,18 +13,20 @@ const LONGEST_ANNOTATION_BYTES: usize = 1024;
 /// Bytes of the buffer that are kept from one request to the next.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// Reads an append-only file piece by piece: [`push`](Self::push) bytes, take [`next`](Self::next) until it wants more.
-/// Then the file's end says what is left over ([`tail`](Self::tail)).
+/// Reads an append-only file incrementally. [`push`](Self::push) bytes and call
+/// [`next`](Self::next) until it needs more. At the end of the file, [`tail`](Self::tail) reports
+/// any incomplete remainder.
 #[derive(Debug)]
 pub struct AofReader {
-    /// Bytes that have arrived; those before `start` are done with.
+    /// Buffered input. The bytes before `start` have been consumed.
     buffer: Vec<u8>,
     start: usize,
     /// Where in the file `start` is.
     offset: u64,
     decoder: Decoder,
     transaction: Option<Transaction>,
-    /// Requests of a whole transaction that are yet to be given, each with its place in the file.
+    /// The requests of a complete transaction that `next` has not returned yet, each with its file
+    /// offset.
     ready: VecDeque<(u64, RequestBuffer)>,
     given: RequestBuffer,
 }
@@ -42,17 +44,17 @@ struct Transaction {
 pub enum AofStep<'a> {
     /// A request, and where in the file it begins.
     Request {
-        /// Byte of the file.
+        /// The request's offset in the file.
         offset: u64,
-        /// Its words.
+        /// The command name and its arguments.
         args: Args<'a>,
     },
-    /// More bytes are needed to tell.
+    /// More input is needed.
     NeedsMore,
 }
 
-/// What is left over at the end of a file: the beginning of a request, or of a transaction without its end. Redis cuts it
-/// off, if it is in the last file.
+/// An incomplete request or transaction at the end of a file. Redis truncates it if this is the
+/// last AOF file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
     /// Where in the file it begins.
@@ -61,10 +63,10 @@ pub struct Tail {
     pub bytes: u64,
 }
 
-/// Why a file cannot be read on.
+/// An error that stops the reading of an append-only file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AofFault {
-    /// A request does not begin here, but must.
+    /// A request was expected at this offset.
     #[error("at byte {0}: no request begins here")]
     NotARequest(u64),
     /// The request that begins here is malformed.
@@ -79,7 +81,7 @@ pub enum AofFault {
 }
 
 impl AofReader {
-    /// A reader of what begins at byte `offset` of its file: behind an RDB file, if it begins with one.
+    /// Creates a reader whose input starts at `offset` in the file, after any RDB preamble.
     pub fn new(offset: u64) -> Self {
         Self {
             buffer: Vec::new(),
@@ -98,7 +100,7 @@ impl AofReader {
         }
     }
 
-    /// The next bytes of the file.
+    /// Appends the next bytes of the file to the input.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.drain(..mem::take(&mut self.start));
         if self.buffer.is_empty() {
@@ -107,7 +109,7 @@ impl AofReader {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// What is left over if the file ends here, once all requests were taken.
+    /// The incomplete remainder if the file ends here. Call this after draining all requests.
     pub fn tail(&self) -> Option<Tail> {
         let open = self.transaction.as_ref().map(|open| open.offset);
         let offset = open.unwrap_or(self.offset);
@@ -158,7 +160,7 @@ impl AofReader {
         }
     }
 
-    /// Passes an annotation, if all of it has arrived.
+    /// Skips a `#` annotation line. Returns false if it is incomplete.
     fn annotation(&mut self) -> Result<bool, AofFault> {
         let bytes = &self.buffer[self.start..];
         let window = &bytes[..bytes.len().min(LONGEST_ANNOTATION_BYTES)];
@@ -174,7 +176,7 @@ impl AofReader {
         }
     }
 
-    /// Keeps the request just decoded if it belongs to a transaction; says whether it does.
+    /// Buffers the request just decoded if it belongs to a transaction. Returns whether it does.
     fn take_part(&mut self, begin: usize, offset: u64) -> Result<bool, AofFault> {
         let args = self.decoder.args(&self.buffer[begin..]);
         let is = |name: &[u8]| args.at(0).eq_ignore_ascii_case(name);
@@ -205,7 +207,7 @@ impl AofReader {
         Ok(true)
     }
 
-    /// Consumes so many bytes.
+    /// Consumes `bytes` bytes of input.
     fn pass(&mut self, bytes: usize) {
         self.start += bytes;
         self.offset += bytes as u64;

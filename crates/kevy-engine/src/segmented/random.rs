@@ -5,8 +5,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use kevy_proto::rng::Rng;
 
-/// How many random places are tried before any entry will do. Half of all places are taken or more; after mass deletions
-/// an eighth.
+/// The attempts at rejection sampling before falling back to the first entry. At least half of the
+/// candidate places are normally occupied, or an eighth after mass deletions.
 const RANDOM_TRIES: usize = 1000;
 
 impl<E: Keyed> SegmentedTable<E> {
@@ -30,8 +30,8 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
-    /// Draws a place of the directory's range, which may be free. A segment with a wide range is
-    /// drawn more often and so is rejected more often by the same factor.
+    /// One attempt at rejection sampling; returns `None` for an unoccupied place. A segment with
+    /// several directory slots is picked more often, so it is rejected proportionally more often.
     fn draw(&self, rng: &mut Rng) -> Option<Place> {
         let mut pick = |bound: usize| rng.below(bound as u64) as usize;
         let alone = self.segments.len() == 1;
@@ -49,8 +49,9 @@ impl<E: Keyed> SegmentedTable<E> {
         })
     }
 
-    /// `count` different random entries in random order, or all if there are no more. Takes time and memory like `count`, or
-    /// like the number of entries if that is less than three times as many.
+    /// Returns up to `count` distinct random entries, in random order. Time and memory are
+    /// proportional to `count`: the whole table is read only if it has at most three times as many
+    /// entries.
     pub(crate) fn sample(&self, count: usize, rng: &mut Rng) -> Vec<&E> {
         if count.saturating_mul(3) >= self.len {
             let mut all: Vec<&E> = self.iter().collect();

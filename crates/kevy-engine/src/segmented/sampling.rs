@@ -1,4 +1,4 @@
-//! Many random entries at little cost: runs of neighbours share cache lines.
+//! Cheap sampling of many entries, in runs of adjacent entries that share cache lines.
 
 use super::{Keyed, POSITIONS, Place, SegmentedTable};
 use crate::raw::prefetch;
@@ -10,7 +10,8 @@ const RUN_ENTRIES: usize = 16;
 const LINE_BYTES: usize = 64;
 
 impl<E: Keyed> SegmentedTable<E> {
-    /// Visits each entry with a chance of `wanted` in `of`, perhaps twice. If that is 1 or more, it visits each once.
+    /// Visits each entry with probability `wanted / of`, possibly more than once. If
+    /// `wanted >= of`, visits each entry exactly once.
     #[inline]
     pub(crate) fn visit_sample(
         &self,
@@ -63,7 +64,8 @@ impl<E: Keyed> SegmentedTable<E> {
         ]
     }
 
-    /// Prefetches, step by step, what the removal of entries with these hashes reads: a segment's last entry fills each gap.
+    /// Prefetches the memory needed to remove the entries with these hashes. That includes the last
+    /// entries of their segments, which move into the gaps.
     pub(crate) fn prefetch_removals(&self, hashes: impl Iterator<Item = u64> + Clone) {
         let mut lasts: Vec<_> = hashes.clone().map(|hash| self.segment_of(hash)).collect();
         lasts.sort_unstable();

@@ -4,13 +4,14 @@ use super::{KEYS_AHEAD, Keyed, POSITION_BITS, POSITIONS, SPLIT_ABOVE, SegmentedT
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// The most segments that one step of a scan looks into for each entry wanted: a bound where most are empty.
+/// A scan step visits at most this many segments per requested entry, which bounds its work when
+/// most segments are empty.
 const SEGMENTS_PER_ENTRY: usize = 10;
 
 impl<E: Keyed> SegmentedTable<E> {
-    /// One step of a scan: about `count` entries from position `from` on, in hash order, and the position to go on from
-    /// (`None` at the end). An entry that is present from the first step, which starts at 0, to the last is met at least
-    /// once, whatever comes and goes meanwhile.
+    /// Returns about `count` entries in hash order from position `from` (0 at first), and the next
+    /// position (`None` at the end). An entry that exists throughout the scan is returned at least
+    /// once, regardless of other changes.
     pub(crate) fn scan(&self, from: u64, count: usize) -> (Vec<&E>, Option<u64>) {
         let mut found = Vec::new();
         let count = count.max(1);

@@ -1,12 +1,14 @@
-//! One segment of the table: entries side by side, and a small index from hash to where they stand.
+//! One segment of the hash table: a dense vector of entries, and a small open-addressing index into
+//! it.
 //!
 //! ```text
 //! index:   [slot: u16; power of two]      slot = tag (7 bits of the hash) | position (9 bits)
 //! entries: [entry; number of entries]     dense: what is not used takes no memory
 //! ```
 //!
-//! Measured against a segment that is one open-addressing table of entries (17 bytes per bucket, half of them unused right
-//! after a split, and sizes that no allocator class fits): that took 142 bytes per key where this takes 118.
+//! This layout was measured at 118 bytes per key, against 142 for storing the entries directly in
+//! an open-addressing table. That takes 17 bytes per bucket, is half empty after a split, and fits
+//! no allocator size class.
 
 use super::{KEYS_AHEAD, Keyed};
 use crate::heap::{grow, shrink};
@@ -20,14 +22,14 @@ use foldhash::quality::FixedState;
 
 /// The most slots of a segment's index.
 pub(super) const SEGMENT_BUCKETS: usize = 512;
-/// The most entries that an index leads to: full load is 7/8.
+/// The maximum number of indexed entries, at a load factor of 7/8.
 pub(super) const SEGMENT_ENTRIES: usize = SEGMENT_BUCKETS / 8 * 7;
 /// The least slots of an index.
 const LEAST_BUCKETS: usize = 8;
 /// Low bits of a slot: the position in `entries`.
 const POSITION_BITS: u32 = 9;
 const POSITION_MASK: u16 = (1 << POSITION_BITS) - 1;
-/// A slot never used. Positions end before 510, so neither this nor `REMOVED` can be mistaken.
+/// An empty slot. Entry positions are below 510, so no occupied slot equals this or `REMOVED`.
 const FREE: u16 = u16::MAX;
 /// A tombstone: its entry was removed, but a search must probe past it.
 const REMOVED: u16 = u16::MAX - 1;
@@ -37,14 +39,16 @@ const REMOVED: u16 = u16::MAX - 1;
 pub(super) struct Segment<E> {
     /// Bits of the hash that all entries share.
     depth: u16,
-    /// The first 32 bits of a hash that belongs here, which lead to the segment's place in the directory.
+    /// The top 32 bits of some hash that maps to this segment, used to find the segment in the
+    /// directory.
     prefix: u32,
     /// Slots that are `REMOVED`.
     removed: u16,
-    /// Invariant: a power of two, and at least one slot is `FREE`.
+    /// Invariant: the length is a power of two, and at least one slot is `FREE`.
     index: Box<[u16]>,
-    /// Invariant: the first `SEGMENT_ENTRIES` are in the index. More only if the table may not split any more (nobody can
-    /// bring that about without knowing the seed); those are found by looking at each.
+    /// Invariant: the first `SEGMENT_ENTRIES` are indexed, and any others are searched linearly.
+    /// There are others only if the table may not split further, which a client cannot cause
+    /// without knowing the hash seed.
     entries: Vec<E>,
 }
 
@@ -77,7 +81,7 @@ impl<E: Keyed> Segment<E> {
         self.depth.into()
     }
 
-    /// A hash that belongs here.
+    /// An arbitrary hash that maps to this segment.
     pub(super) fn some_hash(&self) -> u64 {
         u64::from(self.prefix) << u32::BITS
     }
@@ -92,7 +96,8 @@ impl<E: Keyed> Segment<E> {
         &self.entries
     }
 
-    /// Moves its two allocations, and returns the entries. Their keys must stay.
+    /// Defragments the index and the vector of entries, and returns the entries. The caller must
+    /// not change their keys.
     pub(super) fn relocate(&mut self, mover: &mut Mover<'_>) -> &mut [E]
     where
         E: 'static,
@@ -115,7 +120,7 @@ impl<E: Keyed> Segment<E> {
             + allocated(self.entries.capacity() * size_of::<E>())
     }
 
-    /// The position of the entry with `hash` for which `is_it` says yes.
+    /// Finds the position of the entry with `hash` that satisfies `is_it`.
     #[inline]
     pub(super) fn find(&self, hash: u64, mut is_it: impl FnMut(&E) -> bool) -> Option<usize> {
         let tag = tag(hash);
@@ -157,19 +162,20 @@ impl<E: Keyed> Segment<E> {
         self.entries.get(position)
     }
 
-    /// The entry at `position`, to be changed; its key must stay.
+    /// Mutable access to the entry at `position`. The caller must not change its key.
     #[inline]
     pub(super) fn get_mut(&mut self, position: usize) -> Option<&mut E> {
         self.entries.get_mut(position)
     }
 
-    /// Whether an insertion needs no rebuilt index.
+    /// Whether an entry can be inserted without rebuilding the index.
     #[inline]
     pub(super) fn has_room(&self) -> bool {
         self.entries.len() + (self.removed as usize) < most_entries(self.index.len())
     }
 
-    /// Adds an entry and returns its position. Needs room, unless the table may neither split nor rebuild.
+    /// Adds an entry and returns its position. `has_room` must hold, unless the segment is full and
+    /// may not be split.
     pub(super) fn insert(&mut self, hash: u64, entry: E) -> usize {
         let position = self.entries.len();
         grow(&mut self.entries, 1);
@@ -203,7 +209,7 @@ impl<E: Keyed> Segment<E> {
         Some(entry)
     }
 
-    /// Builds the index anew, with room for some more entries and without slots that were removed.
+    /// Rebuilds the index without tombstones, and with some spare capacity.
     pub(super) fn rebuild(&mut self, hasher: &FixedState) {
         let wanted = self.entries.len() + self.entries.len() / 16 + 1;
         let mut buckets = LEAST_BUCKETS;
@@ -221,7 +227,7 @@ impl<E: Keyed> Segment<E> {
         }
     }
 
-    /// Gives memory back if much is unused; says whether it rebuilt the index.
+    /// Frees excess capacity. Returns whether the index was rebuilt.
     #[inline]
     pub(super) fn shrink(&mut self, hasher: &FixedState) -> bool {
         let is_sparse =
@@ -279,8 +285,9 @@ impl<E: Keyed> Segment<E> {
     }
 }
 
-/// The hash of `key`. Low hashes are twice as frequent as high ones, as in spiral storage. With even hashes all segments would
-/// grow and split in step, and leave the allocator's pages of each size class half empty behind them.
+/// The hash of `key`, skewed so that low values are twice as frequent as high ones, as in spiral
+/// storage. With uniform hashes all segments would grow and split at the same time, leaving the
+/// allocator's pages of each outgrown size class half empty.
 #[inline]
 pub(super) fn hash_of(hasher: &FixedState, key: &[u8]) -> u64 {
     let mut state = hasher.build_hasher();
@@ -290,7 +297,8 @@ pub(super) fn hash_of(hasher: &FixedState, key: &[u8]) -> u64 {
     even - ((u128::from(even) * u128::from(!even)) >> 64) as u64 / 3
 }
 
-/// The first slot to look at: the lowest bits of the hash, of which the directory uses the highest.
+/// The first slot to probe. It uses the low bits of the hash, while the directory uses the high
+/// bits.
 #[inline]
 fn home(hash: u64) -> usize {
     hash as usize
@@ -302,7 +310,8 @@ fn tag(hash: u64) -> u16 {
     (hash >> 16) as u16 & !POSITION_MASK
 }
 
-/// The bits of a hash that lead to its entry: those that a directory reads, and those that a segment does.
+/// The subset of a hash's bits that is needed to find its entry: the directory's bits and the
+/// segment index's bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fingerprint {
     /// The first [`Fingerprint::HIGH_BITS`] bits. They name one segment in a table of up to 60 million entries.
@@ -343,7 +352,7 @@ mod tests {
 
     type Entry = [u8; 8];
 
-    /// A segment that may not split, and what it must hold.
+    /// A segment that is never split, with a model of its expected contents.
     struct Filled {
         hasher: FixedState,
         segment: Segment<Entry>,

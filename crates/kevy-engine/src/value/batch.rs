@@ -5,7 +5,7 @@ use alloc::vec;
 
 /// The most elements of one request.
 const MOST_ELEMENTS: usize = 128;
-/// A request with this many bytes of elements takes no more.
+/// A request ends once its elements total this many bytes.
 const ENOUGH_BYTES: usize = 64 * 1024;
 
 /// Emits `command key element ...` as often as it takes for all of `elements`.

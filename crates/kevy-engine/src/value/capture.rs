@@ -1,8 +1,10 @@
-//! A large value as it was at one moment, written in pieces while it goes on changing.
+//! Captures: copy-on-write state that lets a large value be serialized incrementally, as of one
+//! point in time, while writes continue.
 //!
-//! A collection that is being captured keeps whatever is about to be changed and is not written yet: single elements of hashes,
-//! sets and sorted sets, whose order of arrival does not matter, and whole blocks of lists, streams and strings. A snapshot and several
-//! transfers may read one value at a time, each with a capture of its own.
+//! Before a change, a captured collection saves the old data that has not been serialized yet.
+//! Hashes, sets and sorted sets save single elements, which may be output in any order. Lists,
+//! streams and strings save whole blocks. A snapshot and several transfers may read one value at
+//! once, each with its own capture.
 
 use crate::Effects;
 use crate::keyspace::Value;
@@ -15,11 +17,11 @@ use alloc::vec::Vec;
 /// The least size charged for an element, since the work for short elements depends on their number.
 pub(super) const LEAST_ELEMENT_BYTES: usize = 256;
 
-/// The handle of a snapshot or transfer that reads a large value. Once it is dropped, the capture ends at the value's
-/// next change.
+/// The handle of a snapshot or transfer that reads a large value. After it is dropped, the value
+/// frees the copy-on-write state at its next change.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    /// The key that the pieces name.
+    /// The key that the emitted effects rebuild.
     key: Arc<[u8]>,
 }
 
@@ -37,37 +39,39 @@ impl Reader {
     }
 }
 
-/// A value in its large form.
+/// A large value that supports incremental point-in-time serialization.
 pub(crate) trait Capturable {
-    /// Begins to capture the value as it is now. The effects emitted to `first` must precede its pieces, and those to
-    /// `last` follow them.
+    /// Starts a point-in-time view of the value for `reader`. The effects emitted to `first` must
+    /// precede the output of `emit_piece`, and those emitted to `last` must follow it.
     fn begin_capture(&mut self, reader: &Reader, first: &mut Effects, last: &mut Effects);
 
-    /// Emits about `bytes` more of what it held. The last piece ends the capture; `None` if there is none.
+    /// Emits about `bytes` more of the value as it was at `begin_capture`. The last piece ends the
+    /// capture. Returns `None` if `reader` has no capture of this value.
     fn emit_piece(&mut self, reader: &Reader, bytes: usize, effects: &mut Effects)
     -> Option<Piece>;
 
     fn capture(&mut self) -> &mut dyn AnyCapture;
 }
 
-/// A [`Capture`] of whichever type of collection.
+/// A type-erased [`Capture`].
 pub(crate) trait AnyCapture {
     /// Emits the old contents of changed elements, if their order does not matter.
     fn emit_replaced(&mut self, reader: &Reader, effects: &mut Effects);
 
-    /// Gives the capture up.
+    /// Discards the copy-on-write state of `reader`.
     fn end(&mut self, reader: &Reader);
 }
 
-/// What a collection keeps for one reader.
+/// The copy-on-write state that a collection keeps for one snapshot or transfer.
 pub(super) trait CaptureState {
-    /// What rebuilds the elements that were replaced, if their order does not matter.
+    /// The effects that rebuild the old versions of changed elements, if the type allows them to be
+    /// emitted in any order.
     fn replaced(&mut self) -> Option<&mut Effects> {
         None
     }
 }
 
-/// Whether a collection is written to its end.
+/// Whether a piece of an incrementally serialized value is its last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
     NotLast,
@@ -75,7 +79,8 @@ pub(crate) enum Piece {
 }
 
 impl Value {
-    /// The collection, unless this is a short string or one allocation.
+    /// The value, if it supports incremental serialization. Short strings and single-allocation
+    /// collections do not.
     pub(crate) fn capturable(&mut self) -> Option<&mut dyn Capturable> {
         match self {
             Self::String(_) => None,
@@ -88,7 +93,8 @@ impl Value {
     }
 }
 
-/// The states of a collection's captures, if it has any. A copy of the collection has none.
+/// A collection's copy-on-write states, one per snapshot or transfer that is reading it. A clone of
+/// the collection has none.
 #[derive(Debug)]
 pub(super) struct Capture<T>(Option<Box<States<T>>>);
 
@@ -114,7 +120,7 @@ impl<T: CaptureState> Capture<T> {
         states.0.push((Arc::downgrade(&reader.key), state));
     }
 
-    /// The capture states that must be told of a change.
+    /// The copy-on-write states of all live readers, each of which must be updated before a change.
     #[inline]
     pub(super) fn all(&mut self) -> impl DoubleEndedIterator<Item = &mut T> {
         if self.0.is_some() {
@@ -128,7 +134,8 @@ impl<T: CaptureState> Capture<T> {
         self.all().next().is_some()
     }
 
-    /// Offers removed data to all captures. It is copied only if more than one needs it.
+    /// Passes removed data to `keep` for each reader's state. The last state gets ownership, so a
+    /// single reader needs no copy.
     #[inline]
     pub(super) fn offer<V: Clone>(&mut self, removed: V, mut keep: impl FnMut(&mut T, Cow<'_, V>)) {
         let mut states = self.all();
@@ -143,7 +150,7 @@ impl<T: CaptureState> Capture<T> {
         found.map(|(_, state)| state)
     }
 
-    /// Ends the capture if a piece `is_last`.
+    /// Frees the state of `reader` if the piece just emitted was the last.
     pub(super) fn after_piece(&mut self, reader: &Reader, is_last: bool) -> Piece {
         if is_last {
             self.end(reader);
@@ -183,21 +190,23 @@ impl<T: CaptureState> AnyCapture for Capture<T> {
     }
 }
 
-/// How many of `len` elements, which take `heap_bytes`, make a piece of about `bytes`.
+/// How many elements to serialize for about `bytes` of output, in a collection of `len` elements
+/// and `heap_bytes` bytes.
 pub(super) fn elements_in(bytes: usize, len: usize, heap_bytes: usize) -> usize {
     let element_bytes = (heap_bytes / len.max(1)).max(LEAST_ELEMENT_BYTES);
     (bytes / element_bytes).max(1)
 }
 
-/// The capture of a hash or a set: a walk over its table.
+/// A copy-on-write scan over the table of a large hash or set.
 #[derive(Debug)]
 pub(super) struct TableCapture {
     key: Box<[u8]>,
-    /// The position that the walk comes to next.
+    /// The next scan position to visit.
     next: u64,
-    /// Elements from `next` on that the walk is to leave out: replaced, or younger than the capture. There may be millions.
+    /// Elements from `next` on that the scan must skip, because they were changed or added after it
+    /// began. There may be millions.
     left_out: Option<SegmentedTable<Box<[u8]>>>,
-    /// What rebuilds the elements that were replaced.
+    /// The effects that rebuild the old versions of changed elements.
     replaced: Effects,
 }
 
@@ -217,8 +226,8 @@ impl TableCapture {
         }
     }
 
-    /// To be called before the element `name` is added, changed or removed. `emit` is given the key and the element, if the
-    /// capture needs it.
+    /// Must be called before the element `name` is added, changed or removed. If the scan still
+    /// needs the old element, calls `emit` with the key and that element.
     #[cold]
     pub(super) fn preserve<E: Keyed>(
         &mut self,
@@ -241,7 +250,8 @@ impl TableCapture {
         }
     }
 
-    /// About `count` more elements that have not changed, and whether they are the last.
+    /// Scans about `count` more elements. Returns those that are unchanged since the scan began,
+    /// and whether the scan is finished.
     pub(super) fn advance<'a, E: Keyed>(
         &mut self,
         table: &'a SegmentedTable<E>,

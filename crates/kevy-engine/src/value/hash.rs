@@ -1,11 +1,13 @@
 //! Hash: fields with values, and for each field perhaps a deadline of its own.
 //!
-//! A small hash is one allocation that is searched from its start ([`packed`]); a large one is a table ([`large`]). Beyond
-//! Redis's limits a hash reports the large encoding for good, but [`stays_compact`] while it has few fields.
+//! A small hash is one allocation that is searched linearly ([`packed`]); a large one is a table
+//! ([`large`]). Once a hash exceeds Redis's listpack limits it always reports `hashtable`, but it
+//! [`stays_compact`] while it has few fields.
 //!
-//! A field whose deadline has passed is hidden: every reader says what time it is by its clock (`now_ms`, Unix
-//! milliseconds; see [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)), and what is due then does not exist for
-//! it. It is removed when the hash is next changed or by the keyspace's active expiry ([`Hash::remove_due`]).
+//! Read methods take the current time (`now_ms`, in Unix milliseconds; see
+//! [`Keyspace::fields_now_ms`](crate::Keyspace::fields_now_ms)) and treat expired fields as
+//! missing. Such fields are removed when the hash is next changed, or by active expiry
+//! ([`Hash::remove_due`]).
 
 mod field;
 mod large;
@@ -26,11 +28,11 @@ use kevy_proto::rng::Rng;
 use large::Large;
 use packed::Packed;
 
-/// The most fields of one request that rebuilds a hash.
+/// The maximum number of fields in each `HSET` that rebuilds a hash.
 const REBUILD_FIELDS: usize = 128;
-/// The size that a request that rebuilds a hash stays near, in bytes.
+/// The target size of each `HSET` that rebuilds a hash.
 const REBUILD_BYTES: usize = 64 * 1024;
-/// How often a random field is drawn again because its time has come, before all that are left are looked at.
+/// How many random picks may hit expired fields before falling back to listing all live fields.
 const RANDOM_TRIES: usize = 20;
 
 /// A hash.
@@ -79,7 +81,8 @@ impl Hash {
         small.chain(many).filter(move |field| !field.is_due(now_ms))
     }
 
-    /// Adds `field` or replaces the one of its name, deadline included; says whether it is new.
+    /// Adds `field`, or replaces the value and deadline of the field with that name. Returns
+    /// whether it is new.
     pub fn set(&mut self, field: Field<'_>, now_ms: i64, limits: &EncodingLimits) -> bool {
         self.fit([field.name, field.value], limits);
         let hidden = self.has_due(now_ms) && self.get(field.name, now_ms).is_none();
@@ -98,7 +101,8 @@ impl Hash {
         is_new || hidden
     }
 
-    /// Gives a new hash all `fields` in one allocation, if they fit and their names differ. Returns whether it did.
+    /// Fills an empty hash with `fields` in one allocation, if they fit the listpack limits and
+    /// have distinct names. Returns whether it did.
     pub(crate) fn fill<'a>(
         &mut self,
         fields: impl ExactSizeIterator<Item = Field<'a>>,
@@ -120,7 +124,7 @@ impl Hash {
         fits
     }
 
-    /// The one allocation of a small value.
+    /// The encoded bytes of a small hash, or `None` for a large one.
     pub(crate) fn packed_bytes(&self) -> Option<&[u8]> {
         let Form::Packed(packed) = &self.0 else {
             return None;
@@ -128,7 +132,7 @@ impl Hash {
         Some(packed.bytes())
     }
 
-    /// Gives the hash the large encoding if any of `strings` is too long for a small one.
+    /// Switches to the `hashtable` encoding if any of `strings` exceeds `hash-max-listpack-value`.
     #[inline]
     pub fn fit<'a>(
         &mut self,
@@ -147,7 +151,8 @@ impl Hash {
         }
     }
 
-    /// Removes the field called `name`; says whether it was there. One that have expired is left as it is.
+    /// Removes the field called `name`, and returns whether it existed. An expired field counts as
+    /// missing and is not removed.
     pub fn remove(&mut self, name: &[u8], now_ms: i64) -> bool {
         if self.has_due(now_ms) && self.get(name, now_ms).is_none() {
             return false;
@@ -183,8 +188,9 @@ impl Hash {
         }
     }
 
-    /// One step of a scan from `from`, which is 0 at first: about `count` fields, and where to go on, if there is more. A
-    /// small hash gives everything at once. A field present from the first step to the last is met at least once.
+    /// Returns about `count` fields from cursor `from` (0 at first), and the next cursor, if any. A
+    /// small hash is returned in one step. A field that exists throughout the scan is returned at
+    /// least once.
     pub fn scan(&self, from: u64, count: usize, now_ms: i64) -> (Vec<Field<'_>>, Option<u64>) {
         match &self.0 {
             Form::Packed(packed) if packed.is_outgrown() && from >= POSITIONS => (Vec::new(), None),
@@ -223,7 +229,8 @@ impl Hash {
         }
     }
 
-    /// Gives `each` a random field `count` times, independent of those before. Nothing if there is no field.
+    /// Calls `each` with `count` random fields, chosen with replacement. Does nothing if the hash
+    /// is empty.
     pub fn draw<'a>(
         &'a self,
         count: usize,
@@ -262,7 +269,7 @@ impl Hash {
         }
     }
 
-    /// Whether any field's time has come.
+    /// Whether any field has expired.
     pub(crate) fn has_due(&self, now_ms: i64) -> bool {
         self.next_deadline().is_some_and(|first| now_ms > first)
     }
@@ -319,7 +326,7 @@ impl Collection for Hash {
             Form::Packed(packed) => (packed.heap_bytes(), packed.has_deadlines()),
             Form::Large(large) => (large.heap_bytes(), large.next_deadline().is_some()),
         };
-        // The keyspace keeps a record of the earliest deadline.
+        // Include this hash's record in the keyspace's index of field deadlines.
         bytes + usize::from(has_deadlines) * RECORD_BYTES
     }
 

@@ -1,8 +1,9 @@
 //! Lists: elements in order, cheap at both ends.
 //!
-//! A list begins [`Tiny`]. A small list is one [`Packed`]; beyond `list-max-listpack-size` it becomes [`Chunks`], a deque of such pieces. As in
-//! Redis 7.2 a list that has shrunk to half of the limit, and to one piece, becomes small again: the distance keeps a list
-//! at the limit from changing back and forth.
+//! A list begins [`Tiny`]. A small list is one [`Packed`]; beyond `list-max-listpack-size` it
+//! becomes [`Chunks`], a deque of such *pieces*, like the nodes of Redis's quicklist. As in Redis
+//! 7.2, it becomes small again when it has shrunk to one piece of half the limit. This hysteresis
+//! avoids repeated conversions at the limit.
 
 mod capture;
 mod chunks;
@@ -70,7 +71,7 @@ impl Clone for List {
     }
 }
 
-/// The form for elements that are few and short.
+/// Builds the most compact representation of a few short elements.
 fn form_of_few<'a>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Thin<Pieces> {
     Tiny::of(elements.clone()).unwrap_or_else(|| small_form(elements))
 }
@@ -231,7 +232,8 @@ impl List {
             End::Right => index + 1,
         };
         let limit = Limit::of(limits);
-        // A list that becomes large starts as one piece, so the index stays valid.
+        // If `grow` converts the list to a quicklist, all elements stay in one node, so the
+        // position remains valid.
         self.grow(core::iter::once(element), limit);
         match self.pieces_mut() {
             Pieces::Small(packed) => packed.insert(index, element),
@@ -240,7 +242,8 @@ impl List {
         true
     }
 
-    /// Removes elements equal to `element` from one end on, at most `most`; says how many.
+    /// Removes up to `most` elements equal to `element`, starting at the end `from`. Returns the
+    /// number removed.
     pub fn remove_equal(
         &mut self,
         from: End,
@@ -315,7 +318,7 @@ impl List {
         }
     }
 
-    /// The elements from left to right, in the runs that lie together.
+    /// The elements from left to right, grouped by the quicklist node that holds them.
     pub(crate) fn runs(&self) -> impl Iterator<Item = impl Iterator<Item = &[u8]>> {
         self.runs_from(0)
     }
@@ -346,7 +349,7 @@ impl List {
         }
     }
 
-    /// The list's pieces. A tiny list is converted first.
+    /// The list's packed nodes, for changing them. A tiny list is first converted to one node.
     #[inline]
     fn pieces_mut(&mut self) -> &mut Pieces {
         if let Form::Tiny(tiny) = self.form() {
@@ -390,7 +393,7 @@ impl List {
         }
     }
 
-    /// Becomes small if it is far enough below the limit.
+    /// Converts a quicklist back to a listpack if it has one node of at most half the size limit.
     fn shrink(&mut self, limits: &EncodingLimits) {
         let Some(chunks) = self.chunks_mut() else {
             return;
@@ -405,7 +408,8 @@ impl List {
     }
 }
 
-/// Removes elements equal to `element` from one end of a piece on, at most `most`; says how many.
+/// Removes up to `most` elements equal to `element` from one list node, starting at the end `from`.
+/// Returns the number removed.
 fn remove_equal(piece: &mut Packed, from: End, element: &[u8], most: usize) -> usize {
     let found = piece.iter().filter(|&e| e == element).count();
     if found == 0 {

@@ -1,8 +1,10 @@
 //! Values that are collections: what a key may hold besides a string.
 //!
-//! Each type is a [`Collection`]: commands reach it through [`Keyspace::collection`](crate::Keyspace::collection) (to read),
-//! [`Keyspace::edit`](crate::Keyspace::edit) (to change what is there) and
-//! [`Keyspace::edit_or_create`](crate::Keyspace::edit_or_create). A collection that a change leaves empty goes with its key.
+//! Each type is a [`Collection`]. Commands read it through
+//! [`Keyspace::collection`](crate::Keyspace::collection), and change it through
+//! [`Keyspace::edit`](crate::Keyspace::edit) or
+//! [`Keyspace::edit_or_create`](crate::Keyspace::edit_or_create). If a change leaves the collection
+//! empty, its key is deleted.
 
 mod batch;
 pub(crate) mod capture;
@@ -32,7 +34,7 @@ pub trait Collection: Sized {
     /// As [`Collection::view`], to be changed.
     fn view_mut(value: &mut Value) -> Option<&mut Self>;
 
-    /// The collection that `list` is, if this type is that of lists.
+    /// Returns the list if `Self` is [`List`], and otherwise `None`.
     #[doc(hidden)]
     #[inline]
     fn view_list(_list: &List) -> Option<&Self> {
@@ -49,8 +51,8 @@ pub trait Collection: Sized {
     /// The value that holds this collection.
     fn into_value(self) -> Value;
 
-    /// Whether the collection has no elements: then its key goes (a stream never says so: it may be
-    /// empty).
+    /// Whether the collection is empty, so that its key must be deleted. Always false for a stream,
+    /// which may exist without entries.
     fn is_vacant(&self) -> bool;
 
     /// How it is stored, as `OBJECT ENCODING` says.
@@ -64,28 +66,32 @@ pub trait Collection: Sized {
         None
     }
 
-    /// Takes its compact form again if few elements are left. The keyspace calls this after each change.
+    /// Converts back to the compact representation if few elements are left. The keyspace calls
+    /// this after each change.
     #[doc(hidden)]
     #[inline]
     fn shrink_to_fit(&mut self, _limits: &EncodingLimits) {}
 
-    /// Emits canonical requests that rebuild it under `key`, which holds nothing then.
+    /// Emits the commands that rebuild the collection under `key`, assuming that the key does not
+    /// exist.
     fn emit_rebuild(&self, key: &[u8], effects: &mut Effects);
 }
 
-/// A hash, set or sorted set that has outgrown Redis's compact encoding reports the large one for
-/// good. But a table costs hundreds of bytes, so it is still stored compactly up to this many
-/// elements and bytes.
+/// A hash, set or sorted set that exceeds Redis's listpack limits reports `hashtable` or `skiplist`
+/// from then on. But a table costs hundreds of bytes, so it is still stored compactly up to this
+/// many elements and bytes.
 const OUTGROWN_ELEMENTS: usize = 32;
 const OUTGROWN_BYTES: usize = 8192;
 
-/// Whether an outgrown collection stays compact. `most_len` is its limit of elements in the settings.
+/// Whether a collection beyond Redis's listpack limits is still stored in one allocation.
+/// `most_len` is its `*-max-listpack-entries` setting.
 #[inline]
 fn stays_compact(len: usize, bytes: usize, most_len: usize) -> bool {
     len <= OUTGROWN_ELEMENTS.min(most_len) && bytes <= OUTGROWN_BYTES
 }
 
-/// Whether a table becomes compact again. The distance from [`stays_compact`] keeps it from changing back and forth.
+/// Whether a table has shrunk enough to be stored in one allocation again. The limits are lower
+/// than in [`stays_compact`], to avoid repeated conversions.
 #[inline]
 fn becomes_compact(len: usize, bytes: impl FnOnce() -> usize, most_len: usize) -> bool {
     len <= OUTGROWN_ELEMENTS / 4 && 4 * len <= most_len && stays_compact(0, 2 * bytes(), most_len)
@@ -141,7 +147,8 @@ impl Default for EncodingLimits {
 
 /// Whether the names of a small collection's `elements` all differ.
 fn are_distinct<'a, T>(elements: &[T], name_of: impl Fn(&T) -> &'a [u8]) -> bool {
-    // A name is compared with the earlier ones only if one of these has set its bit.
+    // `seen` is a Bloom filter: a name is compared with the earlier names only if its bit is
+    // already set.
     let mut seen = [0_u64; 16];
     elements.iter().map(&name_of).enumerate().all(|(at, name)| {
         let hash = core::hash::BuildHasher::hash_one(&foldhash::fast::FixedState::default(), name);

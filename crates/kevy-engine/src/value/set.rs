@@ -1,8 +1,8 @@
 //! Sets: members without order, each once.
 //!
-//! As in Redis 7.2 a small set is one allocation: integers in order ([`ints`]), or strings one behind the other
-//! ([`strings`]). A large one is a table ([`large`]). A set reports the next encoding when it outgrows the one it has, and
-//! never goes back, but it [`stays_compact`] while it has few members.
+//! As in Redis 7.2, a small set is one allocation of sorted integers ([`ints`]) or of consecutive
+//! strings ([`strings`]). A large set is a table ([`large`]). The reported encoding never goes back
+//! to a smaller one, but a set [`stays_compact`] while it has few members.
 
 mod ints;
 mod large;
@@ -44,7 +44,7 @@ enum Form {
 
 type SmallBytes = CompactBytes<14>;
 
-/// A set as it is stored.
+/// A borrowed view of the set in its current representation.
 enum View<'a> {
     Ints(Ints<'a>),
     Strings(Strings<'a>),
@@ -182,8 +182,8 @@ impl Set {
         all
     }
 
-    /// One step of a scan: about `count` members from position `from` on, and the position to go on from (`None` at the
-    /// end). A member that is there from the first step, which starts at 0, to the last is met at least once.
+    /// Returns about `count` members from cursor `from` (0 at first), and the next cursor (`None`
+    /// at the end). A member that exists throughout the scan is returned at least once.
     pub fn scan(&self, from: u64, count: usize) -> (Vec<Member<'_>>, Option<u64>) {
         let Form::Large(large) = &self.form else {
             let has_ended = from >= POSITIONS && self.encoding() == Encoding::Hashtable;
@@ -246,7 +246,8 @@ impl Set {
         true
     }
 
-    /// Adds a member that is no integer to a set that holds integers only. Always new.
+    /// Converts an intset so that it can hold a non-integer, and adds `member`. Always returns
+    /// true, since the member must be new.
     fn add_string_to_ints(&mut self, member: &[u8], limits: &EncodingLimits) -> bool {
         let numbers_fit = self
             .iter()
@@ -270,7 +271,7 @@ impl Set {
         self.form = Form::Small(bytes);
     }
 
-    /// Makes a small set large.
+    /// Converts the set to a hash table.
     fn enlarge(&mut self, limits: &EncodingLimits) {
         let mut large = Large::new(limits.hash_seed);
         self.iter().for_each(|member| {
@@ -280,7 +281,7 @@ impl Set {
     }
 }
 
-/// Whether a set of `length` strings takes `member` and stays small.
+/// Whether a set of `length` strings stays within the listpack limits after adding `member`.
 fn may_be_string(member: &[u8], length: usize, limits: &EncodingLimits) -> bool {
     length < limits.set_max_listpack_entries.min(strings::MOST)
         && member.len() <= limits.set_max_listpack_value

@@ -3,7 +3,8 @@
 //! * [`Entries`]: the log itself, in blocks of packed entries.
 //! * [`Group`]: how far a group has read, and what is pending for whom.
 //!
-//! A stream may be empty and stays: it remembers its last id, its counters and its groups.
+//! A stream continues to exist when it is empty, and keeps its last id, its counters and its
+//! groups.
 
 mod block;
 mod capture;
@@ -82,7 +83,7 @@ impl Stream {
         self.groups.get(name).map(|group| &**group)
     }
 
-    /// Adds a group; says whether its name was free.
+    /// Adds a group. Returns false if a group with this name already exists.
     pub fn create_group(&mut self, name: &[u8], group: Group) -> bool {
         let free = self.groups.get(name).is_none();
         if free {
@@ -160,8 +161,8 @@ impl Stream {
             .for_each(|(_, group)| group.relocate(mover));
     }
 
-    /// `XSETID`: says that the stream's last id is `last_id`, and perhaps how many entries were added and which was the
-    /// highest one deleted.
+    /// `XSETID`: sets the stream's last id, and optionally its entries-added counter and highest
+    /// deleted id.
     ///
     /// # Errors
     /// The entries that are there contradict it.
@@ -190,8 +191,8 @@ impl Stream {
 }
 
 impl Entries {
-    /// How many entries a reader of everything up to `id` has read, counted from the first one ever; `None` if entries
-    /// deleted meanwhile hide it.
+    /// The entries-read counter of a group that has read up to `id`, counted from the first entry
+    /// ever added. Returns `None` if it cannot be determined, for example after deletions.
     pub fn read_up_to(&self, id: StreamId) -> Option<i64> {
         if self.added() == 0 {
             return Some(0);
@@ -216,14 +217,15 @@ impl Entries {
         }
     }
 
-    /// Whether an entry was deleted, as far as one can tell, at or after `id`.
+    /// Whether an entry at or after `id` may have been deleted, judging by the highest deleted id.
     pub fn deleted_since(&self, id: StreamId) -> bool {
         !self.is_empty() && self.max_deleted_id() != StreamId::MIN && id <= self.max_deleted_id()
     }
 }
 
 impl Group {
-    /// Notes that the entry `id` was delivered for the first time.
+    /// Advances the group's last id and entries-read counter after the first delivery of entry
+    /// `id`.
     pub fn advance(&mut self, entries: &Entries, id: StreamId) {
         if id <= self.last_id {
             return;
@@ -238,7 +240,8 @@ impl Group {
         self.last_id = id;
     }
 
-    /// How many entries the group has still to read; `None` if entries deleted meanwhile hide it.
+    /// The number of entries that the group has not read yet, or `None` if deletions make that
+    /// unknown.
     pub fn lag(&self, entries: &Entries) -> Option<i64> {
         if entries.is_empty() {
             return Some(0);

@@ -1,4 +1,5 @@
-//! The bytes of a long string. Replies share them, and a capture keeps the blocks that change before it has written them.
+//! Long strings. Replies share their bytes without copying, and snapshots use copy-on-write for
+//! individual blocks.
 
 use super::capture::{AnyCapture, Capturable, Capture, CaptureState, Piece, Reader};
 use crate::Effects;
@@ -11,34 +12,35 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// The unit in which a capture saves changed bytes. Every piece but the last consists of whole blocks.
+/// The granularity of copy-on-write. Every serialized piece but the last consists of whole blocks.
 pub(crate) const BLOCK_BYTES: usize = 128;
-/// Bytes are cheap to copy, and each piece may cost a round trip. So however little is asked for, a
-/// piece is this part of its string, up to this many bytes.
+/// The minimum size of a serialized piece, as a divisor of the string's length and a cap in bytes.
+/// Small pieces would be wasteful: bytes are cheap to copy, and each piece may cost a round trip.
 const LEAST_PIECE: (usize, usize) = (8, 128 * 1024);
 
-/// A string that is large, and so lies apart from its key.
+/// A large string, stored in a separate allocation from its key.
 #[derive(Debug)]
 pub(crate) struct LongString {
     bytes: Arc<Vec<u8>>,
     captures: StringCaptures,
 }
 
-/// The captures of one string.
+/// The copy-on-write states of the snapshots and transfers that are reading one string.
 #[derive(Debug, Default)]
 pub(crate) struct StringCaptures(Capture<StringCapture>);
 
 #[derive(Debug)]
 struct StringCapture {
-    /// The bytes that are not written. A string never gets shorter.
+    /// The byte range that has not been emitted yet. It stays valid because in-place edits never
+    /// shorten a string.
     left: Range<usize>,
-    /// The blocks among them that were changed, as they were, by their offset.
+    /// The original contents of the changed blocks within `left`, by offset.
     saved: BTreeMap<usize, [u8; BLOCK_BYTES]>,
 }
 
 impl CaptureState for StringCapture {}
 
-/// The owner of the bytes in a reply.
+/// Keeps the bytes alive while a reply refers to them.
 struct Shared(Arc<Vec<u8>>);
 
 impl AsRef<[u8]> for Shared {
@@ -65,7 +67,8 @@ impl LongString {
         Bytes::from_owner(Shared(Arc::clone(&self.bytes)))
     }
 
-    /// Replaces the bytes by as many others, if nobody needs them. Says whether it has.
+    /// Overwrites the bytes in place, if the length is the same and no reply or snapshot is using
+    /// them. Returns whether it did.
     pub(crate) fn overwrite(&mut self, value: &[u8]) -> bool {
         let is_captured = self.captures.0.is_active();
         let bytes = Arc::get_mut(&mut self.bytes);
@@ -73,12 +76,13 @@ impl LongString {
         bytes.map(|bytes| bytes.copy_from_slice(value)).is_some()
     }
 
-    /// The bytes, which are copied if a reply shares them, and who must be told before they change.
+    /// Mutable access to the bytes, which are first copied if a reply shares them. The caller must
+    /// call `preserve` on the returned captures before changing any bytes.
     pub(crate) fn edit(&mut self) -> (&mut Vec<u8>, &mut StringCaptures) {
         (Arc::make_mut(&mut self.bytes), &mut self.captures)
     }
 
-    /// Moves those of its allocations that lie on sparse pages, unless a reply shares them.
+    /// Moves the string's allocations off sparsely used pages, unless a reply shares them.
     pub(crate) fn relocate(&mut self, mover: &mut Mover<'_>) {
         if let Some(bytes) = Arc::get_mut(&mut self.bytes) {
             mover.move_vec(bytes);
@@ -89,7 +93,7 @@ impl LongString {
         }
     }
 
-    /// What its allocations cost.
+    /// The total size of the string's allocations.
     pub(crate) fn memory_bytes(&self) -> usize {
         let counts_bytes = 2 * size_of::<usize>();
         allocated(counts_bytes + size_of::<Vec<u8>>()) + allocated(self.bytes.capacity())
@@ -103,7 +107,8 @@ impl Clone for LongString {
 }
 
 impl StringCaptures {
-    /// The part `changed` of `bytes` is about to change.
+    /// Saves the blocks that overlap `changed` for running snapshots and transfers. Must be called
+    /// before they are modified.
     #[inline]
     pub(crate) fn preserve(&mut self, bytes: &[u8], changed: &Range<usize>) {
         for StringCapture { left, saved } in self.0.all() {

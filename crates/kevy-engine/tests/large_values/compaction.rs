@@ -1,4 +1,5 @@
-//! Compaction moves every allocation in bounded steps, and what empties gives its memory back.
+//! Checks that defragmentation moves every allocation in bounded steps, and that shrinking
+//! collections release memory.
 
 use super::{COLLECTIONS, TYPES, bytes_of, change, element, fill, run, run_into, state};
 use crate::runner::{empty, replay};
@@ -35,7 +36,8 @@ fn mixed_keyspace() -> Keyspace {
     keyspace
 }
 
-/// Runs a pass, and returns the addresses that it asked about and the most of one step.
+/// Runs a defragmentation pass. Returns the addresses that it inspected, and the most that any one
+/// step inspected.
 fn pass(keyspace: &mut Keyspace, is_sparse: bool) -> (BTreeSet<usize>, usize) {
     let (mut pass, asked, mut most) = (Compaction::default(), RefCell::new(Vec::new()), 0);
     let ask = |bytes: &[u8]| {
@@ -54,7 +56,7 @@ fn pass(keyspace: &mut Keyspace, is_sparse: bool) -> (BTreeSet<usize>, usize) {
 }
 
 #[test]
-fn a_pass_reaches_the_elements_of_large_collections_in_short_steps() {
+fn defragmentation_reaches_the_elements_of_large_collections_in_short_steps() {
     let mut keyspace = mixed_keyspace();
     let states =
         |keyspace: &mut Keyspace| [0, 3].map(|number| keyspace.in_database(number, |of| state(of)));
@@ -77,7 +79,7 @@ fn a_pass_reaches_the_elements_of_large_collections_in_short_steps() {
 }
 
 #[test]
-fn values_may_change_between_the_steps_of_a_pass() {
+fn values_may_change_between_defragmentation_steps() {
     for kind in TYPES {
         let (mut keyspace, mut copy, mut rng) = (Keyspace::new(1), empty(), Rng::from_seed(1));
         for keyspace in [&mut keyspace, &mut copy] {
@@ -99,7 +101,7 @@ fn values_may_change_between_the_steps_of_a_pass() {
 }
 
 #[test]
-fn a_collection_that_has_emptied_is_about_as_small_as_a_new_one_and_keeps_its_encoding() {
+fn a_shrunken_collection_is_about_as_small_as_a_new_one_and_keeps_its_encoding() {
     for kind in COLLECTIONS {
         let (mut keyspace, mut new) = (Keyspace::new(1), Keyspace::new(1));
         fill(&mut new, kind, "key", 3);

@@ -22,7 +22,7 @@ impl Dumping {
         Self { reader, writer }
     }
 
-    /// Returns the size of the step, unless it was the last.
+    /// Runs one step of the dump. Returns the bytes written, or `None` after the last step.
     fn advance(&mut self, keyspace: &mut Keyspace) -> Option<usize> {
         let before = self.writer.waiting_bytes();
         let (records, progress) = keyspace.advance_dump(&self.reader);
@@ -72,7 +72,8 @@ fn dumps_hold_large_values_as_they_were_while_they_change() {
                     &mut rng,
                 ),
             };
-            // A file is loaded into one database.
+            // `load` puts all keys into one database, so allow `SWAPDB` and `MOVE` only after all
+            // dumps have begun.
             if begun == 3 || !(line.starts_with("SWAPDB") || line.starts_with("MOVE")) {
                 run_into(&mut keyspace, &mut Effects::off(), &line);
             }

@@ -5,7 +5,8 @@ use kevy_engine::digest::TransferDigest;
 use kevy_engine::keyspace::{TransferProgress, is_hidden_piece};
 
 const ELEMENTS: u64 = 600;
-/// A little more than a piece.
+/// The bound on one step's output: a little more than the 128 KiB in which large values are
+/// serialized.
 const STEP_BYTES: usize = 160 * 1024;
 
 /// Runs the rest of a snapshot in short steps.
@@ -20,7 +21,7 @@ fn finish_snapshot(keyspace: &mut Keyspace, restored: &mut Keyspace) {
 }
 
 #[test]
-fn readers_of_one_changing_value_each_get_it_as_it_was_when_they_began() {
+fn concurrent_transfers_of_a_changing_value_each_see_their_starting_state() {
     for (seed, kind) in (0..30).zip(TYPES.iter().cycle()) {
         let mut rng = Rng::from_seed(seed);
         let mut keyspace = keyspace_of_every_type(seed, ELEMENTS);
@@ -142,7 +143,7 @@ fn a_staged_rename_logs_concurrent_changes_and_never_exposes_a_partial_value() {
 }
 
 #[test]
-fn only_continuation_pieces_of_a_staged_value_are_classified_as_hidden() {
+fn is_hidden_piece_accepts_only_additions_to_one_key_that_end_with_pexpireat_1() {
     let is_hidden = |lines: &[&str]| {
         let mut effects = Effects::on();
         for line in lines {
@@ -159,7 +160,7 @@ fn only_continuation_pieces_of_a_staged_value_are_classified_as_hidden() {
 }
 
 #[test]
-fn a_snapshot_cancels_a_staging_and_keeps_its_key_until_that_is_deleted() {
+fn a_snapshot_cancels_a_staged_rename_and_includes_its_temporary_key() {
     let mut keyspace = Keyspace::new(1);
     fill(&mut keyspace, "set", "old", 3000);
     let staging = keyspace.reserve_staging(b"new", 1).expect("room");
@@ -177,7 +178,7 @@ fn a_snapshot_cancels_a_staging_and_keeps_its_key_until_that_is_deleted() {
 }
 
 #[test]
-fn a_snapshot_waits_only_for_the_stagings_before_it() {
+fn a_snapshot_waits_only_for_staged_renames_that_began_before_it_was_due() {
     let mut keyspace = Keyspace::new(1);
     let earlier = keyspace.reserve_staging(b"a", 1);
     assert!(keyspace.stagings_delay_snapshot());
@@ -238,7 +239,8 @@ fn the_pieces_of_a_string_are_replayed_into_one_allocation_under_any_limit() {
     }
     assert!(addresses.len() == 8 && addresses.iter().all(|of| *of == addresses[0]));
     assert!(state(&copy) == state(&keyspace) && state(&limited) == state(&keyspace));
-    // From a client, the request that reserves a string's length must remain a no-op, as in Redis.
+    // A replay uses an empty `SETRANGE` to preallocate a string. From a client it must remain a
+    // no-op, as in Redis.
     run(&mut keyspace, "SET empty ");
     let before = keyspace.used_bytes();
     run(&mut keyspace, "SETRANGE empty 1000000 ");
@@ -297,7 +299,8 @@ fn a_snapshot_holds_many_small_values_as_they_were_while_they_change() {
             &addition(kind, &format!("key:{key}"), number),
         );
     };
-    // Segments split under the walk in one run, and merge in the other.
+    // During the snapshot, insertions split the table's segments in one run, and removals merge
+    // them in the other.
     for removes in [false, true] {
         let (mut keyspace, mut restored, mut rng) = (empty(), empty(), Rng::from_seed(1));
         (0..KEYS).for_each(|key| add(&mut keyspace, key, 0));

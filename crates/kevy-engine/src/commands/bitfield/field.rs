@@ -1,12 +1,12 @@
 //! One field: an integer of 1 to 64 bits at any bit of a string.
 
-/// Bytes that a field can touch: 64 bits that do not start at a byte.
+/// The most bytes that a field can span: 64 bits that are not byte-aligned.
 const WINDOW_BYTES: usize = 9;
 
 /// What happens when a value leaves the range of its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overflow {
-    /// The highest bits are cut.
+    /// The value wraps around.
     Wrap,
     /// The value stops at the end of the range.
     Saturate,
@@ -35,7 +35,7 @@ impl Field {
         self.offset / 8..self.end_bytes()
     }
 
-    /// The value in `bytes`, which are followed by zeros.
+    /// Reads the field from `bytes`. Bits beyond the end read as zero.
     pub(super) fn read(self, bytes: &[u8]) -> i64 {
         let value = self.window(bytes) >> self.shift() & self.mask();
         self.extend(value as u64)
@@ -52,14 +52,15 @@ impl Field {
         }
     }
 
-    /// What `SET` writes for `value`; an unsigned field takes its 64 bits as a number without sign.
+    /// The value that `SET` stores after overflow handling, or `None` if it fails. An unsigned
+    /// field reinterprets `value` as a `u64`.
     pub(super) fn fit(self, value: i64, overflow: Overflow) -> Option<i64> {
         if !self.signed {
             return self.limit(i128::from(value as u64), overflow);
         }
         let (_, max) = self.limits();
-        // Redis computes the distance to the maximum in 64 bits: from numbers this low it overflows, and they saturate
-        // at the wrong end.
+        // Reproduce a Redis quirk: its 64-bit `max - value` overflows for very negative values, so
+        // they saturate to the maximum.
         if overflow == Overflow::Saturate
             && self.bits < 64
             && max - i128::from(value) > i128::from(i64::MAX)
@@ -69,7 +70,8 @@ impl Field {
         self.limit(i128::from(value), overflow)
     }
 
-    /// What `INCRBY` writes; `old` is what [`Field::read`] gave.
+    /// The value that `INCRBY` stores after overflow handling, or `None` if it fails. `old` comes
+    /// from [`Field::read`].
     pub(super) fn increment(self, old: i64, by: i64, overflow: Overflow) -> Option<i64> {
         self.limit(i128::from(old) + i128::from(by), overflow)
     }

@@ -1,4 +1,4 @@
-//! Strings as rows of bits: counted, searched and combined a word at a time.
+//! Counts, searches and combines the bits of strings, a machine word at a time.
 //!
 //! Bit 0 is the highest bit of the first byte, as in Redis.
 
@@ -67,7 +67,7 @@ fn find_one(bytes: &[u8], mask: u64) -> Option<usize> {
     Some((words.len() * WORD_BYTES + index) * 8 + byte.leading_zeros() as usize)
 }
 
-/// Combines `source`, as if zeros followed it, into `target`, which is at least as long.
+/// Combines `source`, padded with zeros, into `target`, which must be at least as long.
 pub(super) fn combine(target: &mut [u8], source: &[u8], operation: Operation) {
     let (head, tail) = target.split_at_mut(source.len());
     match operation {
@@ -80,7 +80,7 @@ pub(super) fn combine(target: &mut [u8], source: &[u8], operation: Operation) {
     }
 }
 
-/// Turns every bit around.
+/// Flips every bit.
 pub(super) fn invert(bytes: &mut [u8]) {
     let (words, rest) = bytes.as_chunks_mut::<WORD_BYTES>();
     for word in words {
@@ -91,7 +91,7 @@ pub(super) fn invert(bytes: &mut [u8]) {
     }
 }
 
-/// Combines two rows of one length.
+/// Applies `operation` to two slices of equal length, and stores the result in `target`.
 pub(super) fn zip_words(target: &mut [u8], source: &[u8], operation: impl Fn(u64, u64) -> u64) {
     let (words, rest) = target.as_chunks_mut::<WORD_BYTES>();
     let (source_words, source_rest) = source.as_chunks::<WORD_BYTES>();

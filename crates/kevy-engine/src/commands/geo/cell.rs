@@ -19,7 +19,7 @@ pub(super) const LATITUDES: Interval = Interval {
     min: -85.051_128_78,
     max: 85.051_128_78,
 };
-/// Bits of the rows.
+/// The even bit positions of a score, which hold the row number.
 const Y_BITS: u64 = 0x5555_5555_5555_5555;
 
 /// Degrees from `min` to `max`.
@@ -71,7 +71,7 @@ impl Cell {
         }
     }
 
-    /// The cell that a score names. A score that `GEOADD` did not make can be off the grid.
+    /// Decodes a score to its cell. A score that `GEOADD` did not produce can be off the grid.
     pub(super) fn of_score(score: f64) -> Self {
         let bits = score as i64 as u64;
         Self {

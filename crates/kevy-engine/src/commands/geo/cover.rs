@@ -22,8 +22,8 @@ pub(super) fn score_ranges(region: &Region) -> Vec<Range<f64>> {
     )
 }
 
-/// The score ranges for what lies within so many degrees of longitude and of latitude from
-/// `center`.
+/// The score ranges that cover all points within `width` degrees of longitude and `height` degrees
+/// of latitude of `center`.
 pub(super) fn ranges_around(center: Point, width: f64, height: f64) -> Vec<Range<f64>> {
     let (width, height) = ((width + MARGIN).min(180.0), height + MARGIN);
     let mut squares = Vec::new();

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::Encoder;
 
-/// What is replied of each place besides its name.
+/// The `WITHDIST`, `WITHHASH` and `WITHCOORD` options.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shown {
     pub(super) distance: bool,
@@ -27,7 +27,8 @@ pub(super) struct Found {
     pub(super) distance_m: f64,
 }
 
-/// The places in `ranges` that have a distance, in the order of their scores; stops when there are `enough`, if that is not 0.
+/// Collects the members in the score `ranges` that `distance_within` accepts, in score order. Stops
+/// at `enough` results, unless that is 0.
 pub(super) fn places_in(
     set: &SortedSet,
     ranges: Vec<Range<f64>>,
@@ -57,8 +58,8 @@ pub(super) fn places_in(
     found
 }
 
-/// Stores the places found; with their distances in units of the given number of metres for scores,
-/// if that is given.
+/// Stores the search results at `key`. With `unit_metres` (`STOREDIST`), the scores are distances
+/// in that unit instead of geohashes.
 pub(super) fn store_found(
     cx: &mut Context<'_>,
     (key, event): (&[u8], &'static str),
@@ -71,7 +72,8 @@ pub(super) fn store_found(
         let score = unit_metres.map_or(place.score, |metres| place.distance_m / metres);
         result.add(&place.member, score, |_, new| new);
     }
-    // The result is logged, because another version of the math library may find other places.
+    // Log the result instead of the command, because a replay with another version of the math
+    // library could find different members.
     let count = store(cx, key, result.into_set(), event, None);
     cx.reply.length(count);
 }

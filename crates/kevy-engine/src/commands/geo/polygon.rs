@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use kevy_proto::resp::{Args, ErrorReply};
 
-/// An area within at least three vertices.
+/// A search polygon with at least three vertices.
 #[derive(Debug)]
 pub(super) struct Polygon {
     vertices: Vec<Point>,

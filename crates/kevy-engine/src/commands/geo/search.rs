@@ -98,7 +98,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     },
 ];
 
-/// Distances that differ by less may be ordered otherwise after another rounding.
+/// Distances closer than this count as tied, since different rounding could reverse their order.
 const TIE_METRES: f64 = 1e-6;
 
 /// Which command of the family it is.
@@ -156,15 +156,15 @@ impl Form {
     }
 }
 
-/// A search as it was asked for.
+/// The parsed arguments of a geo search.
 #[derive(Default)]
 struct Request<'a> {
     center: Option<Point>,
-    /// Shape and metres of its unit.
+    /// The search shape, and the size of its unit in metres.
     shape: Option<(Shape, f64)>,
     /// A polygon, which replaces both the center and the shape.
     polygon: Option<Polygon>,
-    /// The center was given as a member, but the key is missing.
+    /// Whether `FROMMEMBER` was given. `center` is still `None` if the key does not exist.
     has_member: bool,
     shown: Shown,
     order: Option<Order>,
@@ -209,7 +209,8 @@ fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorR
         }
         (None | Some(_), _, _) => (Vec::new(), 1.0),
     };
-    // The last digits of a distance depend on the library of mathematics.
+    // The result may differ from Redis's if `COUNT` chose arbitrarily, or if distances are stored:
+    // their last digits depend on the math library.
     if request.choose(&mut found) || request.store_distances && !found.is_empty() {
         cx.effects.note_ambiguity();
     }
@@ -233,7 +234,7 @@ fn search(cx: &mut Context<'_>, args: Args<'_>, form: Form) -> Result<(), ErrorR
 }
 
 impl<'a> Request<'a> {
-    /// Reads what the older commands have at fixed positions; gives the position of the first option.
+    /// Parses the positional arguments, and returns the index of the first option.
     fn parse_fixed(
         &mut self,
         args: Args<'a>,
@@ -320,7 +321,8 @@ impl<'a> Request<'a> {
         2
     }
 
-    /// Reads an option of the newer commands.
+    /// Parses an option specific to `GEOSEARCH` and `GEOSEARCHSTORE`. Returns the number of
+    /// arguments consumed.
     fn parse_region(
         &mut self,
         args: Args<'_>,
@@ -422,7 +424,7 @@ fn by_distance(a: &Found, b: &Found) -> Ordering {
     order.unwrap_or(Ordering::Equal)
 }
 
-/// The place of a member.
+/// The coordinates of a member.
 fn place_of(set: &SortedSet, member: &[u8]) -> Result<Point, ErrorReply> {
     let score = set.score(member).ok_or(ErrorReply::text(
         "ERR could not decode requested zset member",

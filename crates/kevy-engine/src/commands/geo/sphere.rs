@@ -6,9 +6,9 @@ use core::f64::consts::{FRAC_PI_2, PI};
 
 /// The earth's radius, metres.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
-/// The alphabet of geohashes as people write them.
+/// The base-32 alphabet of standard geohash strings.
 const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
-/// Characters of a geohash as people write it.
+/// The length of the strings that `GEOHASH` returns.
 const GEOHASH_LENGTH: u32 = 11;
 
 /// A place, in degrees.
@@ -24,12 +24,12 @@ impl Point {
         Cell::of_score(score).middle()
     }
 
-    /// Whether the index has a cell for it.
+    /// Whether the coordinates are within the range that `GEOADD` accepts.
     pub(super) fn is_indexable(self) -> bool {
         LONGITUDES.contains(self.longitude) && LATITUDES.contains(self.latitude)
     }
 
-    /// The way along a great circle, metres (haversine formula).
+    /// The great-circle distance in metres, by the haversine formula.
     pub(super) fn distance(self, other: Self) -> f64 {
         let (from, to) = (radians(self.longitude), radians(other.longitude));
         let v = libm::sin((to - from) / 2.0);
@@ -42,7 +42,8 @@ impl Point {
         2.0 * EARTH_RADIUS * libm::asin(libm::sqrt(a.min(1.0)))
     }
 
-    /// The geohash as people write it: 11 characters over latitudes from pole to pole, of which the last carries no bits.
+    /// The standard 11-character geohash, which covers latitudes from pole to pole. The last
+    /// character is always `0`.
     pub(super) fn standard_geohash(self) -> Vec<u8> {
         const ALL_LATITUDES: Interval = Interval {
             min: -90.0,
@@ -61,7 +62,7 @@ impl Point {
     }
 }
 
-/// The way along a meridian, metres.
+/// The distance between two latitudes along a meridian, in metres.
 fn meridian_distance(from: f64, to: f64) -> f64 {
     EARTH_RADIUS * (radians(to) - radians(from)).abs()
 }
@@ -79,11 +80,11 @@ pub(super) fn degrees(radians: f64) -> f64 {
 pub(super) struct Region {
     pub(super) center: Point,
     pub(super) shape: Shape,
-    /// Metres of the unit in which the shape is given.
+    /// The size of the shape's unit, in metres.
     pub(super) unit_metres: f64,
 }
 
-/// A form around a center.
+/// The shape of a search area.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -141,8 +142,9 @@ impl Region {
     }
 }
 
-/// The angle between the meridian of a point at `latitude` and one that passes it at the distance `arc`, by the law of sines.
-/// `None` if a pole is that close, and so every meridian.
+/// The longitude difference between a point at `latitude` and the meridian at angular distance
+/// `arc` from it, by the law of sines. Returns `None` if a pole is within `arc`, since then every
+/// meridian is.
 fn angle_at_pole(arc: f64, latitude: f64) -> Option<f64> {
     let sine = libm::sin(arc.min(FRAC_PI_2)) / libm::cos(radians(latitude));
     // Near 1 the arc sine magnifies rounding errors.

@@ -114,7 +114,8 @@ pub(super) fn hincrbyfloat(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), E
     Ok(())
 }
 
-/// Gives the field at arguments 1 and 2 the value that `new` makes of its old one; its expiry stays. Returns the value.
+/// Replaces the value of the field named by arguments 1 and 2 with `new(old)`, keeping its expiry.
+/// Returns the new value.
 fn compute(
     cx: &mut Context<'_>,
     args: Args<'_>,
@@ -144,7 +145,7 @@ fn compute(
         cx.effects
             .emit(&[b"HPEXPIREAT", key, at, b"FIELDS", b"1", name]);
     }
-    // Replicas of Redis get the result of `HINCRBYFLOAT`.
+    // Redis replicates `HINCRBYFLOAT` as an `HSET`, so replicas publish the `hset` event for it.
     cx.effects
         .label(first, key, if event == "hincrby" { event } else { "hset" });
     Ok(value)

@@ -38,7 +38,8 @@ enum ExpiryRequest {
 }
 
 impl ExpiryRequest {
-    /// Reads `EX|PX|EXAT|PXAT time` or `lone` at the start of `rest`; says how many arguments that are, 0 if it is something else.
+    /// Parses `EX|PX|EXAT|PXAT time`, or the option `lone` (`PERSIST` or `KEEPTTL`), at the start
+    /// of `rest`. Returns the number of arguments consumed, or 0 for any other option.
     fn read(
         &mut self,
         cx: &mut Context<'_>,
@@ -115,7 +116,8 @@ fn hgetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     )?;
     let passed = expiry_request.has_passed(cx);
     let mut changed = Vec::new();
-    // A field may be named many times. Beyond the limit the reply is dropped, so nothing more is copied.
+    // A field may be named many times, so stop copying values once the reply exceeds its size
+    // limit. Such a reply is dropped anyway.
     let mut room = Some(cx.reply.limit());
     let values = edit(cx, key, |hash, now_ms, _| {
         let get = |name| {
@@ -159,7 +161,7 @@ fn wish_for(expiry_request: ExpiryRequest) -> Option<i64> {
     }
 }
 
-/// What `HSETEX` is asked for.
+/// The parsed arguments of `HSETEX`.
 struct Order<'a> {
     /// Whether all of the fields must be there (`FXX`), or none (`FNX`).
     must_exist: Option<bool>,
@@ -276,7 +278,8 @@ fn hsetex(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Emits the deadlines of fields that were just set: one for all, or each its own.
+/// Emits the deadlines of the fields that `HSETEX` has set: one effect for a new deadline, or one
+/// per field with `KEEPTTL`.
 fn emit_deadlines(cx: &mut Context<'_>, key: &[u8], order: &Order<'_>, deadlines: &[Option<i64>]) {
     match order.expiry_request {
         ExpiryRequest::At(at) => {
@@ -317,7 +320,7 @@ fn emit_deadline(cx: &mut Context<'_>, key: &[u8], deadline: Option<i64>, names:
     }
 }
 
-/// Emits the removal of those of `names` whose index `was_there`.
+/// Emits an `HDEL` of the fields in `names` for whose index `was_there` returns true.
 fn emit_removed(
     cx: &mut Context<'_>,
     key: &[u8],
@@ -332,7 +335,7 @@ fn emit_removed(
     }
 }
 
-/// Replies `count` values; without a hash there is none.
+/// Replies with `count` values. If the hash is missing, `values` is empty and all are null.
 fn reply_values(cx: &mut Context<'_>, count: usize, values: &[Option<Vec<u8>>]) {
     cx.reply.array(count);
     for at in 0..count {

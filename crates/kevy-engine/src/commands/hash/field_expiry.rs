@@ -1,6 +1,6 @@
 //! Expiry of hash fields: the `HEXPIRE` and `HTTL` commands and `HPERSIST` of Redis 7.4.
 //!
-//! Whatever a client says, a deadline is stored and logged as an absolute Unix time in milliseconds.
+//! A deadline is always stored and logged as an absolute Unix time in milliseconds.
 
 use super::{GROW, READ, WRITE, edit, row};
 use crate::commands::expiry::{Condition, Given, is, name_of};
@@ -22,7 +22,7 @@ const NO_DEADLINE: i64 = -1;
 const NOT_ALLOWED: i64 = 0;
 /// The field was changed.
 const CHANGED: i64 = 1;
-/// The field is gone, for its new deadline has passed.
+/// The field was deleted, because its new deadline is in the past.
 const REMOVED: i64 = 2;
 
 const PER_FIELD: &str = "O(N) where N is the number of specified fields";
@@ -49,7 +49,8 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     edit(cx, key, |_, _, _| ())?;
     let deadline = deadline_of(cx, args, args.at(2), given)?;
     let (condition, names) = condition_and_fields(args, is_replayed(cx))?;
-    // Applied from a log or a primary, a deadline that has passed meanwhile is kept: the field's `HDEL` follows.
+    // During replay or replication, store a deadline even if it has passed. The field's `HDEL`
+    // follows in the log.
     let passed = deadline <= cx.now.unix && cx.keyspace.expiry_mode() != ExpiryMode::Ignore;
     let expiry_request = ExpiryRequest {
         condition,
@@ -78,7 +79,7 @@ fn hexpire(cx: &mut Context<'_>, args: Args<'_>, given: Given) -> Result<(), Err
     Ok(())
 }
 
-/// The deadline that `time` gives.
+/// Parses and validates the argument `time` as an absolute deadline.
 pub(super) fn deadline_of(
     cx: &mut Context<'_>,
     args: Args<'_>,
@@ -99,8 +100,8 @@ pub(super) fn deadline_of(
     }
 }
 
-/// Whether the request is replayed, which relaxes the checks. Valkey takes later deadlines than
-/// Redis, and `XX` beside `GT` or `LT`. Its logs and replicas get them as they are.
+/// Whether the request comes from a log or a primary. Checks are then relaxed, because Valkey
+/// accepts and propagates later deadlines than Redis, and `XX` together with `GT` or `LT`.
 fn is_replayed(cx: &Context<'_>) -> bool {
     cx.keyspace.expiry_mode() == ExpiryMode::Ignore
 }
@@ -162,7 +163,8 @@ impl<'a> DeadlineChange<'a> {
         Some(Self { names, expiry })
     }
 
-    /// The deadline that a live field has afterwards, in Unix milliseconds.
+    /// The deadline that an unexpired field with the deadline `current` has after this change, in
+    /// Unix milliseconds.
     pub(crate) fn applied_to(&self, current: Option<i64>) -> Option<i64> {
         let (condition, deadline) = self.expiry?;
         let is_allowed = condition.permits(current.map(UnixMillis), deadline);
@@ -213,7 +215,7 @@ pub(super) fn counted<'a>(
     Ok(rest.skip(1).first(length))
 }
 
-/// What a client wants for each field.
+/// The change that an `HEXPIRE` command applies to each field.
 struct ExpiryRequest {
     condition: Condition,
     deadline: UnixMillis,
@@ -239,7 +241,7 @@ impl ExpiryRequest {
     }
 }
 
-/// Those of `names` whose outcome is a change.
+/// The fields in `names` that were changed or removed, according to `outcomes`.
 fn changed_fields<'a>(names: Args<'a>, outcomes: Option<&[i64]>) -> Vec<&'a [u8]> {
     let outcomes = outcomes.unwrap_or_default().iter();
     let both = names.iter().zip(outcomes);
@@ -248,7 +250,7 @@ fn changed_fields<'a>(names: Args<'a>, outcomes: Option<&[i64]>) -> Vec<&'a [u8]
         .collect()
 }
 
-/// Replies one number for each field; without a hash there is no field.
+/// Replies with a result code for each field. If the hash is missing, every code is `NO_FIELD`.
 fn reply_outcomes(cx: &mut Context<'_>, names: Args<'_>, outcomes: Option<Vec<i64>>) {
     cx.reply.array(names.len());
     match outcomes {
@@ -328,7 +330,8 @@ pub(super) fn shown_fields(args: Args<'_>) -> Result<Args<'_>, ErrorReply> {
     Ok(names)
 }
 
-/// The deadline as a client wants it; seconds are rounded up, unlike those of keys.
+/// Converts a deadline to the format of the reply. Seconds are rounded up, whereas `TTL` rounds to
+/// the nearest.
 fn show(deadline_ms: i64, given: Given, now: UnixMillis) -> i64 {
     let base = if given.from_now { now.0 } else { 0 };
     let ms = deadline_ms.saturating_sub(base).max(0);

@@ -7,8 +7,8 @@ use crate::value::hash::Field;
 use kevy_proto::resp::{Args, Encoder, ErrorReply, RespVersion};
 use kevy_proto::rng::Rng;
 
-/// The most fields that one request may draw with repetition. Redis has no such limit: there a few bytes of request can
-/// ask for more of a reply than memory holds.
+/// The limit on a negative count, which allows repeated fields. Redis has none, so there a tiny
+/// request can demand a reply larger than memory.
 const MOST_DRAWS: u64 = 1 << 22;
 
 /// `HRANDFIELD key [count [WITHVALUES]]`: `count` different fields, or `-count` fields that may repeat.
@@ -41,7 +41,7 @@ pub(super) fn hrandfield(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), Err
     Ok(())
 }
 
-/// What a request with a count asks for.
+/// The count and the `WITHVALUES` option of `HRANDFIELD`.
 struct Wanted {
     count: i64,
     values: bool,

@@ -1,8 +1,9 @@
-//! The longest common subsequence of two strings: time by the product of their lengths, memory by a 32nd of Redis's.
+//! The longest common subsequence of two strings, in O(N M) time and with 1/32 of the memory that
+//! Redis uses.
 //!
-//! Several subsequences may be the longest; Redis's choice is found by walking back from both ends. Where the last bytes
-//! differ the walk needs to know one thing: whether leaving the last byte of the first string out gives a longer
-//! subsequence than leaving out that of the second. One bit per pair of positions keeps that; lengths need two rows only.
+//! Several subsequences may be longest. Redis picks one by backtracking from the ends of both
+//! strings. Where the last bytes differ, that only needs to know which string's byte is better to
+//! drop. So one bit per pair of positions suffices, plus two rows of lengths.
 
 use alloc::vec;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! Lists whose elements can be waited for: `BLPOP BRPOP BLMPOP BLMOVE BRPOPLPUSH`. With nothing to pop they say so
-//! ([`Wait`](crate::Wait)); everything else is as in the commands that do not wait.
+//! The blocking list commands: `BLPOP BRPOP BLMPOP BLMOVE BRPOPLPUSH`. They behave like the
+//! non-blocking forms, but record a [`Wait`](crate::Wait) if there is nothing to pop.
 
 use super::end_at;
 use super::pop::{pop_batch, take};

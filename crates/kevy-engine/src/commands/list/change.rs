@@ -139,7 +139,8 @@ fn ltrim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     if removed.is_some() {
         cx.keyspace.note_event(EventClasses::LIST, "ltrim", key);
         let first = cx.effects.len();
-        // A trim that removes nothing counts as a change to those who watch the key, too.
+        // Emit the effect even if nothing was removed, because the trim still counts as a change
+        // for `WATCH`.
         cx.effects.emit(&[b"LTRIM", key, args.at(2), args.at(3)]);
         if removed == Some(0) {
             cx.effects.label(first, key, "");

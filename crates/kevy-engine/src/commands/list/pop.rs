@@ -89,8 +89,8 @@ fn lmpop(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Pops from the first of the lists that is there, and replies its key and the elements. Says whether there was one;
-/// if not, nothing is replied.
+/// Pops from the first existing list, and replies with its key and the elements. Returns false,
+/// without replying, if none exists.
 pub(super) fn pop_batch(
     cx: &mut Context<'_>,
     request: BatchPop<'_, End>,
@@ -150,7 +150,7 @@ pub(super) fn pop_event(end: End) -> &'static str {
     }
 }
 
-/// Tells the log that `count` elements were popped.
+/// Emits the `LPOP` or `RPOP` effect for `count` elements.
 pub(super) fn emit_pop(effects: &mut Effects, key: &[u8], end: End, count: usize) {
     let name: &[u8] = match end {
         End::Left => b"LPOP",

@@ -98,7 +98,7 @@ pub(super) fn push_event(end: End) -> &'static str {
     }
 }
 
-/// Tells the log what was pushed, by a request with the arguments of `args`.
+/// Emits an `LPUSH` or `RPUSH` effect with the key and elements of `args`.
 fn emit_push(effects: &mut Effects, end: End, args: Args<'_>) {
     let name: &[u8] = match end {
         End::Left => b"LPUSH",

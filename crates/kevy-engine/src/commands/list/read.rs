@@ -121,11 +121,12 @@ fn lpos(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 struct Search<'a> {
     element: &'a [u8],
     from: End,
-    /// Matches to pass over first.
+    /// The number of matches to skip, from `RANK`.
     skipped: u64,
-    /// Matches wanted, 0 for all; `None` for one that is not in an array.
+    /// `COUNT`, where 0 means all matches. Without it, the reply is a single index instead of an
+    /// array.
     count: Option<usize>,
-    /// Elements to look at, 0 for all.
+    /// `MAXLEN`: the number of elements to compare, or 0 for all.
     most_looked_at: usize,
 }
 

@@ -57,8 +57,8 @@ fn reply_moved(cx: &mut Context<'_>, args: Args<'_>, ends: (End, End)) -> Result
     Ok(())
 }
 
-/// Moves one element from the list `source` to the list `destination`, which may be the same, with the effects of it, and
-/// returns the element; `None` if there is no source.
+/// Moves one element from `source` to `destination`, which may be the same list, and emits the
+/// effects. Returns the element, or `None` if `source` does not exist.
 ///
 /// # Errors
 /// [`ErrorReply::WrongType`] if one of the keys holds something else; then nothing was changed.

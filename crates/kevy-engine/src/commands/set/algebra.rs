@@ -241,7 +241,7 @@ fn combine(sets: &[Option<&Set>], combination: Combination, limits: &EncodingLim
     combined
 }
 
-/// The members that all sets have, those of the smallest one looked up in the others.
+/// Intersects the sets by looking up each member of the smallest set in the others.
 fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = Member<'k>> {
     let mut present: Vec<&'k Set> = sets.iter().copied().flatten().collect();
     if present.len() < sets.len() {

@@ -9,7 +9,7 @@ use kevy_proto::command::{Flags, Kind, ONE_KEY, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
-/// The most members that one reply repeats (a negative count): beyond, a small request would fill the memory.
+/// The limit on a negative `SRANDMEMBER` count. Without it, a tiny request could exhaust memory.
 const MOST_REPEATED: u64 = 1 << 24;
 
 /// The commands of this family.

@@ -1,4 +1,4 @@
-//! What `SORT` sorts.
+//! Loads the input elements of `SORT`.
 
 use super::{Options, Order};
 use crate::Context;

@@ -17,7 +17,7 @@ enum Weight {
     Own,
 }
 
-/// The wanted elements in the order that `options` ask for. Takes time like N + M log M for M of N wanted.
+/// Sorts the elements and applies `LIMIT`. Selecting M of N elements takes O(N + M log M) time.
 ///
 /// # Errors
 /// If a weight is no number although numbers are asked for.
@@ -63,7 +63,8 @@ pub(super) fn ordered(
 /// A weight, its element, and the element's original index.
 type Item = (Weight, Vec<u8>, usize);
 
-/// Whether different elements have the same text for a weight. Redis leaves their order to its sorting algorithm.
+/// Whether distinct elements have equal `ALPHA` sort keys. In Redis their order depends on the
+/// sorting algorithm.
 fn has_ties(items: &[Item]) -> bool {
     let mut by_text = BTreeMap::new();
     items.iter().any(|(weight, element, _)| {

@@ -5,7 +5,8 @@ use crate::Context;
 use crate::keyspace::{Entry, ValueRef};
 use alloc::vec::Vec;
 
-/// What `pattern` leads to from `element`, if it is there and of the right type.
+/// Substitutes `element` into `pattern` and reads the value. Returns `None` if it is missing or has
+/// the wrong type.
 pub(super) fn lookup(cx: &mut Context<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == b"#" {
         return Some(element.to_vec());
@@ -26,8 +27,8 @@ pub(super) fn lookup(cx: &mut Context<'_>, pattern: &[u8], element: &[u8]) -> Op
     }
 }
 
-/// The key that `pattern` leads to from `element`, and the field of the hash there if it names one. None if it leads to no
-/// other key.
+/// Substitutes `element` into `pattern`, and returns the key and any hash field. Returns `None` if
+/// the pattern has no `*`.
 pub(super) fn target<'a>(pattern: &'a [u8], element: &[u8]) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
     let star = memchr::memchr(b'*', pattern)?;
     let (before, after) = (&pattern[..star], &pattern[star + 1..]);
@@ -35,7 +36,7 @@ pub(super) fn target<'a>(pattern: &'a [u8], element: &[u8]) -> Option<(Vec<u8>, 
     Some(([before, element, after].concat(), field))
 }
 
-/// What stands before `->`, and the name of the field after it if there is one.
+/// Splits a pattern at `->` into the key part and an optional hash field.
 fn split_field(text: &[u8]) -> (&[u8], Option<&[u8]>) {
     let arrow = text.windows(2).position(|pair| pair == b"->");
     match arrow {

@@ -1,4 +1,5 @@
-//! Which keys `SORT` looks at beside those it names: where keys have several owners they have to be brought together first.
+//! Finds the keys that `SORT`'s patterns read, so that they can be gathered from other shards
+//! before it runs.
 
 use super::{Options, Order, elements, pattern};
 use crate::Context;
@@ -6,7 +7,7 @@ use crate::commands::is_option;
 use alloc::vec::Vec;
 use kevy_proto::resp::{Args, RequestBuffer};
 
-/// Whether `args` are a `SORT` or `SORT_RO` whose patterns lead to keys that it does not name.
+/// Whether `args` is a `SORT` or `SORT_RO` with a `BY` or `GET` pattern that reads other keys.
 pub fn sort_follows_patterns(args: Args<'_>) -> bool {
     let Some(options) = sort_options(args) else {
         return false;
@@ -15,7 +16,8 @@ pub fn sort_follows_patterns(args: Args<'_>) -> bool {
     patterns.any(|pattern| pattern.contains(&b'*'))
 }
 
-/// What the keys begin with that the patterns of a `SORT` or `SORT_RO` lead to. Empty for other commands.
+/// The literal prefix (before the `*`) of each pattern of a `SORT` or `SORT_RO`. Empty for other
+/// commands.
 pub fn sort_prefixes(args: Args<'_>) -> Vec<&[u8]> {
     let patterns = sort_options(args)
         .into_iter()
@@ -25,9 +27,9 @@ pub fn sort_prefixes(args: Args<'_>) -> Vec<&[u8]> {
     prefixes.collect()
 }
 
-/// Every key that a `SORT` or `SORT_RO` with `args` would look at now, each once: those that it names, and those that its
-/// patterns lead to from the elements of its collection, which has to be in the keyspace. If that cannot be sorted, only the
-/// named ones: the command then says why.
+/// All distinct keys that this `SORT` or `SORT_RO` would access now: its key arguments, and its
+/// patterns expanded for each element. The source key must be in this keyspace. If it cannot be
+/// sorted, only the key arguments are returned, and the command reports the error.
 pub fn sort_reach(cx: &mut Context<'_>, args: Args<'_>) -> RequestBuffer {
     let mut keys = alloc::vec![args.at(1).to_vec()];
     if let Some(options) = sort_options(args) {
@@ -55,7 +57,7 @@ fn sort_options(args: Args<'_>) -> Option<Options<'_>> {
 }
 
 impl<'a> Options<'a> {
-    /// The patterns that elements are put into.
+    /// The `BY` and `GET` patterns.
     fn patterns(&self) -> impl Iterator<Item = &'a [u8]> {
         let by = match self.order {
             Order::By { pattern, .. } => pattern,

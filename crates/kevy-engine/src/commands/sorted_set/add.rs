@@ -1,4 +1,4 @@
-//! Members that get scores: `ZADD` and `ZINCRBY`.
+//! Adding members and changing scores: `ZADD` and `ZINCRBY`.
 
 use crate::commands::columns::in_group;
 use crate::commands::is_option;
@@ -43,9 +43,9 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     reason = "they are given and checked independently"
 )]
 pub(in crate::commands) struct Options {
-    /// Add only.
+    /// `NX`: only add new members.
     if_absent: bool,
-    /// Change only.
+    /// `XX`: only update existing members.
     if_present: bool,
     /// Change only to a greater score.
     if_greater: bool,
@@ -82,7 +82,7 @@ impl Options {
         (options, args.len())
     }
 
-    /// Whether members would have to be absent and present.
+    /// Whether both `NX` and `XX` were given.
     pub(in crate::commands) fn is_contradictory(self) -> bool {
         self.if_absent && self.if_present
     }
@@ -126,14 +126,14 @@ impl Options {
 
 const NOT_A_NUMBER: ErrorReply = ErrorReply::text("ERR resulting score is not a number (NaN)");
 
-/// What became of the given members.
+/// The changes that a `ZADD` has made.
 #[derive(Default)]
 struct Outcome<'a> {
     added: usize,
     updated: usize,
     /// The members that changed and their scores.
     changes: Vec<(&'a [u8], f64)>,
-    /// The score of the last member that was not left alone.
+    /// The resulting score of the last member that passed the conditions. `INCR` replies with it.
     score: Option<f64>,
 }
 

@@ -1,5 +1,4 @@
-//! Sorted sets whose members can be waited for: `BZPOPMIN BZPOPMAX BZMPOP`. With nothing to pop they say so
-//! ([`Wait`](crate::Wait)).
+//! `BZPOPMIN BZPOPMAX BZMPOP`. They record a [`Wait`](crate::Wait) if there is nothing to pop.
 
 use super::pop::{End, end_at, pop_first, pop_first_many};
 use crate::commands::columns::{COUNTED_AFTER_TIMEOUT, in_group};

@@ -114,7 +114,7 @@ enum Operation {
     Difference,
 }
 
-/// What a command is and where its keys are counted.
+/// Describes a command of the `ZUNION` family, including the position of its `numkeys` argument.
 #[derive(Clone, Copy)]
 struct Form {
     name: &'static str,
@@ -242,7 +242,7 @@ impl Input<'_> {
     }
 }
 
-/// How two scores of a member become one.
+/// The `AGGREGATE` option, which combines a member's scores from several inputs.
 #[derive(Clone, Copy)]
 enum Aggregate {
     Sum,
@@ -253,7 +253,7 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// What a score counts for before it is weighted.
+    /// The value that a score contributes before weighting: 1 for `COUNT`, and otherwise the score.
     fn score(self, score: f64) -> f64 {
         if matches!(self, Self::Count) {
             1.0

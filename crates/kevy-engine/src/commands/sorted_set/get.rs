@@ -125,7 +125,7 @@ fn zrevrank(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     rank(cx, args, "zrevrank", true)
 }
 
-/// `key member [WITHSCORE]`; the option is of Redis 7.2.
+/// `ZRANK` and `ZREVRANK`: `key member [WITHSCORE]`. Redis 7.2 added the option.
 fn rank(
     cx: &mut Context<'_>,
     args: Args<'_>,

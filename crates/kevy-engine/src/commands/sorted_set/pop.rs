@@ -1,5 +1,5 @@
-//! Members that are taken from an end: `ZPOPMIN ZPOPMAX ZMPOP`, and what their blocking variants do when there is
-//! something ([`pop_first`], [`pop_first_many`]).
+//! `ZPOPMIN ZPOPMAX ZMPOP`, and the helpers for their blocking variants ([`pop_first`],
+//! [`pop_first_many`]).
 
 use super::reply_elements;
 use crate::commands::columns::{COUNTED_KEYS, in_group};
@@ -64,11 +64,11 @@ pub(super) enum End {
 
 /// A member that was taken, and its score.
 type Popped = (Vec<u8>, f64);
-/// The key that members were taken from, and these.
+/// A key and the members popped from it.
 type PoppedFrom<'a> = (&'a [u8], Vec<Popped>);
 
-/// Takes the outermost member of the first of `keys` that is not empty and replies key, member and score: what
-/// `BZPOPMIN` and `BZPOPMAX` do when they need not block. Says whether there was one; if not, nothing is replied.
+/// Pops one member from the first non-empty key, and replies with key, member and score, as
+/// `BZPOPMIN` and `BZPOPMAX` do. Returns false, without replying, if all keys are empty.
 ///
 /// # Errors
 /// [`ErrorReply::WrongType`] if a key before that holds something else.
@@ -89,8 +89,8 @@ pub(super) fn pop_first<'a>(
     Ok(true)
 }
 
-/// Takes members of the first key of `request` that is not empty and replies the key and pairs of member and
-/// score: what `ZMPOP` does, and `BZMPOP` when it need not block. Says whether there were any; if not, nothing is replied.
+/// Pops members from the first non-empty key, and replies with the key and member-score pairs, as
+/// `ZMPOP` and `BZMPOP` do. Returns false, without replying, if all keys are empty.
 ///
 /// # Errors
 /// [`ErrorReply::WrongType`] if a key before that holds something else.
@@ -127,7 +127,7 @@ fn take_first<'a>(
     Ok(None)
 }
 
-/// Takes up to `count` members from an end, and tells the log their names.
+/// Pops up to `count` members from one end, and logs their removal as `ZREM`.
 fn take(
     cx: &mut Context<'_>,
     key: &[u8],

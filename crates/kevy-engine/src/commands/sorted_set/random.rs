@@ -11,7 +11,7 @@ use kevy_proto::command::{Flags, Spec, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 use kevy_proto::rng::Rng;
 
-/// The most members that one reply repeats (a negative count): beyond, a small request would fill the memory.
+/// The limit on a negative `ZRANDMEMBER` count. Without it, a tiny request could exhaust memory.
 const MAX_REPEATED: u64 = 1 << 24;
 
 /// The commands of this file.
@@ -70,7 +70,8 @@ fn many(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// `count` different numbers below `bound`, which is greater, each choice equally likely, in random order (Floyd).
+/// Samples `count` distinct numbers below `bound` uniformly and in random order, by Floyd's
+/// algorithm. `count` must be less than `bound`.
 fn different(rng: &mut Rng, bound: u64, count: u64) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     let mut chosen = Vec::with_capacity(count as usize);

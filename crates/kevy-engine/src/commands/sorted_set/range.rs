@@ -103,10 +103,11 @@ enum By {
     Member,
 }
 
-/// The options that a command fixes, and those that it leaves to its arguments.
+/// The options that a command name such as `ZREVRANGEBYSCORE` implies. `None` leaves an option to
+/// the arguments.
 #[derive(Clone, Copy)]
 struct Form {
-    /// Position of the range's first end; the key is before it.
+    /// The argument index of the range's first bound, which follows the key.
     first: usize,
     by: Option<By>,
     reverse: Option<bool>,
@@ -180,7 +181,8 @@ fn zrangestore(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let request = Request::parse(args, form)?;
     let limits = cx.keyspace.encoding_limits();
     let set: Option<&SortedSet> = cx.keyspace.collection(args.at(2), cx.now, cx.effects)?;
-    // If the scores differ, the result of a lexicographic range depends on the encoding.
+    // If the scores differ, a `BYLEX` range depends on the encoding. Its result must then be logged
+    // instead of the command.
     let is_defined =
         !matches!(request.bounds, Bounds::Members(_)) || set.is_some_and(has_one_score);
     let mut result = SortedSet::default();
@@ -209,7 +211,7 @@ fn has_one_score(set: &SortedSet) -> bool {
     end(false) == end(true)
 }
 
-/// A range as a whole.
+/// The parsed arguments of a range command.
 struct Request<'a> {
     bounds: Bounds<'a>,
     reverse: bool,
@@ -272,7 +274,7 @@ impl Limit {
         count: -1,
     };
 
-    /// The part of `ranks` that is wanted, counted from its end if `reverse`.
+    /// Applies `LIMIT` to `ranks`, counting from the end if `reverse`.
     fn cut(self, ranks: Range<usize>, reverse: bool) -> Range<usize> {
         // A negative offset skips everything, as in Redis.
         let skipped = usize::try_from(self.offset).unwrap_or(usize::MAX);
@@ -289,7 +291,8 @@ impl Limit {
     }
 }
 
-/// Reads `[BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, of which a form may have decided some.
+/// Parses `[BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`, rejecting the options that
+/// `form` already fixes.
 fn parse_options(args: Args<'_>, mut form: Form) -> Result<(Form, Limit, bool), ErrorReply> {
     let (mut limit, mut with_scores) = (Limit::NONE, false);
     let mut at = form.first + 2;

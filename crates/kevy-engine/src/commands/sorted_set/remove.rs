@@ -1,4 +1,4 @@
-//! Members that go: `ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX`.
+//! Removing members: `ZREM ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREMRANGEBYLEX`.
 
 use super::bounds::{Bounds, MemberBounds, RankBounds, ScoreBounds};
 use crate::commands::columns::in_group;

@@ -53,9 +53,10 @@ fn zscan(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// A score as a string, in RESP3 too. Redis's compact form holds integers as such, and this command shows them so.
+/// Replies with a score as a string, even in RESP3. Redis's listpacks store integral scores as
+/// integers, so `ZSCAN` formats them as integers in that encoding.
 fn put_score(reply: &mut Encoder<'_>, score: f64, is_compact: bool) {
-    /// Redis's limit, 2^62.
+    /// The largest score that Redis stores as an integer in a listpack: 2^62.
     const INTEGERS: f64 = (1_u64 << 62) as f64;
     #[expect(clippy::float_cmp, reason = "asks whether the score is an integer")]
     let is_integer = score.abs() <= INTEGERS && score as i64 as f64 == score;

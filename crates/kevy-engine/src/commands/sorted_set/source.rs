@@ -13,7 +13,7 @@ pub(super) enum Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    /// What `key` holds.
+    /// Interprets a key's entry as an input set.
     ///
     /// # Errors
     /// [`ErrorReply::WrongType`] if it is neither a sorted set nor a set.

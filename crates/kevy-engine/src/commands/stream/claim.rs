@@ -1,4 +1,4 @@
-//! Pending entries that change hands: `XCLAIM XAUTOCLAIM`.
+//! Transferring pending entries between consumers: `XCLAIM XAUTOCLAIM`.
 
 use super::{GroupChange, GroupName, id, is_replayed, no_group, reply_entry, reply_id};
 use crate::commands::columns::in_group;
@@ -47,19 +47,20 @@ struct Claim<'a> {
     consumer: &'a [u8],
     min_idle_ms: i64,
     now_ms: i64,
-    /// When the entries count as delivered.
+    /// The delivery time to store in the claimed entries.
     delivered_ms: i64,
-    /// How often they count as delivered; `None`: once more, unless only ids are asked for.
+    /// `RETRYCOUNT`: the delivery count to store. By default the count is incremented, except with
+    /// `JUSTID`.
     deliveries: Option<i64>,
     /// Entries that are not pending are claimed, too.
     force: bool,
     only_ids: bool,
 }
 
-/// What a claim finds out about one entry.
+/// The result of trying to claim one entry.
 enum Outcome {
     Claimed,
-    /// The entry was deleted from the stream, and no longer pends.
+    /// The entry had been deleted from the stream, so it was removed from the pending list.
     Gone,
     /// The entry is not pending, or not idle enough.
     Left,
@@ -126,7 +127,7 @@ impl<'a> Claim<'a> {
         Outcome::Claimed
     }
 
-    /// The consumer, which is seen now, and created if it is new.
+    /// Finds or creates the claiming consumer, and updates its seen time.
     fn consumer(&self, group: &mut Group, change: &mut GroupChange) -> ConsumerNumber {
         let (consumer, created) = group.see(self.consumer, self.now_ms);
         change.consumer_created |= created;
@@ -236,7 +237,8 @@ fn parse_xclaim<'a>(
         at += 1;
     }
     if let Some(time) = delivered_ms {
-        // When a log is applied the time was checked already, and the clock here says nothing about it.
+        // A replay accepts a time in the future: it was validated when the command first ran,
+        // possibly against another clock.
         let applies = is_replayed(cx.keyspace);
         let sane = time >= 0 && (applies || time <= now_ms);
         claim.delivered_ms = if sane { time } else { now_ms };
@@ -276,12 +278,14 @@ fn xautoclaim(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Pending entries looked at for each one that may be claimed.
+/// `XAUTOCLAIM` examines at most `COUNT` times this many pending entries.
 const ATTEMPTS_FACTOR: i64 = 10;
-/// Bytes of an id in the array that Redis allocates: they decide which counts it accepts.
+/// The size of a stream id in Redis, which allocates `COUNT` of them and so limits `COUNT` to avoid
+/// overflow.
 const REDIS_ID_BYTES: i64 = 16;
 
-/// Claims what is pending from `start` on, at most `count` entries; says where to go on, [`StreamId::MIN`] at the end.
+/// Claims up to `count` pending entries from `start` on. Returns the next cursor, or
+/// [`StreamId::MIN`] at the end.
 fn claim_from(
     start: StreamId,
     count: i64,

@@ -39,7 +39,7 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
     .of(Kind::UpdateAndTrim),
 ];
 
-/// What becomes of an entry that groups refer to.
+/// How deletion treats an entry that consumer groups still refer to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
     /// `KEEPREF`: the entry is deleted, and stays pending.
@@ -65,7 +65,7 @@ impl References {
     }
 }
 
-/// What was removed from a stream, to be told to the log.
+/// The removals from a stream that must be emitted as effects.
 #[derive(Debug, Default)]
 pub(super) struct Removal {
     /// How many of the oldest entries were trimmed, and how many were left then.
@@ -75,7 +75,7 @@ pub(super) struct Removal {
     deleted: Vec<StreamId>,
     /// If a trim deleted the entries: the stream's last id and highest deleted id, which a trim must not change.
     kept_ids: Option<(StreamId, StreamId)>,
-    /// Groups, and what no longer pends in each.
+    /// The ids removed from each group's pending list, by group name.
     released: Vec<(Vec<u8>, Vec<StreamId>)>,
 }
 
@@ -91,6 +91,8 @@ impl Removal {
                 .map(|(_, group)| group.last_id);
             let (entries, last) = (stream.entries(), read.min().unwrap_or(StreamId::MAX));
             let mut ids = entries.trimmable(trim, last, |id| awaits && stream.is_needed(id));
+            // Only an unbroken prefix of the stream can be logged as a trim. The other ids are
+            // deleted one by one.
             let oldest = entries.range(StreamId::MIN, StreamId::MAX).zip(&ids);
             let oldest = oldest.take_while(|(entry, id)| entry.id == **id).count();
             trim = Trim {
@@ -118,12 +120,12 @@ impl Removal {
         stream.release_everywhere(ids, |name, ids| self.released.push((name.to_vec(), ids)));
     }
 
-    /// How many entries went.
+    /// The number of entries removed.
     pub(super) fn count(&self) -> u64 {
         self.trimmed + self.deleted.len() as u64
     }
 
-    /// Emits all but the trim.
+    /// Emits the `XACK`, `XDEL` and `XSETID` effects. The caller emits the trim itself.
     pub(super) fn emit(&self, key: &[u8], effects: &mut Effects) {
         for (name, ids) in &self.released {
             emit_with_ids(effects, &[b"XACK", key, name], ids);
@@ -150,12 +152,12 @@ pub(super) fn emit_with_ids(effects: &mut Effects, head: &[&[u8]], ids: &[Stream
     }
 }
 
-// What is replied for an entry.
+// The per-id result codes of `XDELEX` and `XACKDEL`.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_NEEDED: i64 = 2;
 
-/// `XDELEX`, or with a `group` `XACKDEL`.
+/// Runs `XACKDEL` if `group` is given, and otherwise `XDELEX`.
 fn delete(cx: &mut Context<'_>, args: Args<'_>, group: Option<&[u8]>) -> Result<(), ErrorReply> {
     let key = args.at(1);
     let options = parse_options(args.skip(2 + usize::from(group.is_some())));

@@ -113,7 +113,7 @@ const NO_KEY: ErrorReply = ErrorReply::text(
      to create an empty stream automatically.",
 );
 
-/// The options behind the id.
+/// The options that follow the id in `XGROUP CREATE` and `XGROUP SETID`.
 #[derive(Debug, Default)]
 struct Options {
     mkstream: bool,
@@ -146,7 +146,7 @@ impl Options {
         Ok(options)
     }
 
-    /// A client cannot say that a group has read more than was ever added.
+    /// Caps a client's `ENTRIESREAD` at the number of entries ever added. A replayed value is kept.
     fn limit_entries_read(&mut self, stream: Option<&Stream>, is_replayed: bool) {
         let added = stream.map_or(0, |stream| stream.entries().added());
         if !is_replayed {
@@ -155,9 +155,9 @@ impl Options {
     }
 }
 
-/// `XGROUP CREATE key group id MKSTREAM ENTRIESREAD n`.
+/// The most arguments of `XGROUP CREATE key group id MKSTREAM ENTRIESREAD n`.
 const LONGEST_CREATE: usize = 8;
-/// `XGROUP SETID key group id ENTRIESREAD n`.
+/// The most arguments of `XGROUP SETID key group id ENTRIESREAD n`.
 const LONGEST_SETID: usize = 7;
 
 /// Refuses a request longer than one with each option given once. As in Redis, this is checked after the key and the group.

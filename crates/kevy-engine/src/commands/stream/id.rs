@@ -6,17 +6,17 @@ use kevy_proto::resp::ErrorReply;
 
 const INVALID: ErrorReply =
     ErrorReply::text("ERR Invalid stream ID specified as stream command argument");
-/// The longest text that is looked at, in bytes, as in Redis.
+/// The maximum length of an id argument, as in Redis.
 const LONGEST_BYTES: usize = 127;
 
 /// The id of a new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NewId {
-    /// `*`: the time, or the number after the last one.
+    /// `*`: the current time, or the successor of the last id if that is greater.
     Auto,
-    /// `ms-*`: the next one of this time.
+    /// `ms-*`: the next sequence number for this millisecond.
     AutoSeq(u64),
-    /// Exactly this one.
+    /// An explicit id.
     Exact(StreamId),
 }
 
@@ -115,8 +115,9 @@ fn to_zero_byte(text: &[u8]) -> Option<&[u8]> {
     Some(&text[..memchr::memchr(0, text).unwrap_or(text.len())])
 }
 
-/// A number of 64 bits as Redis reads it here: in canonical form, or whatever C's `strtoull` takes as a whole: spaces and
-/// a sign in front, leading zeros, and a minus that counts down from the highest number.
+/// Parses a `u64` as Redis does in stream ids: a canonical non-negative integer, or else anything
+/// that C's `strtoull` fully consumes. That allows leading spaces, a sign and leading zeros; a
+/// minus wraps around.
 fn parse_u64(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_i64(text) {
         return u64::try_from(number).ok();

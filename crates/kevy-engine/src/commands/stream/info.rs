@@ -154,7 +154,7 @@ fn stream(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// Reads `[FULL [COUNT n]]`: how many of each to show in full.
+/// Parses `[FULL [COUNT n]]`. With `FULL`, returns the limit on listed entries and pending entries.
 fn full_option(args: Args<'_>) -> Result<Option<usize>, ErrorReply> {
     const USUAL: i64 = 10;
     let bad = || bad_subcommand(args.at(1), "XINFO");

@@ -65,7 +65,7 @@ pub(super) struct Read<'a> {
 pub(super) struct GroupOption<'a> {
     pub(super) name: &'a [u8],
     consumer: &'a [u8],
-    /// Nothing becomes pending.
+    /// `NOACK`: delivered entries are not added to the pending list.
     noack: bool,
     /// `CLAIM`: pending entries that are idle for this many milliseconds come before new ones.
     pub(super) min_idle_ms: Option<i64>,
@@ -284,7 +284,7 @@ fn xreadgroup(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// One stream's turn in `XREADGROUP`.
+/// The state of `XREADGROUP` while it reads one of its streams.
 struct Turn<'a> {
     option: GroupOption<'a>,
     consumer: ConsumerNumber,
@@ -294,7 +294,8 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Delivers the idle entries that are claimed and what the group did not see yet, if there is anything.
+    /// Handles the id `>`: delivers idle pending entries if `CLAIM` was given, then new entries.
+    /// Writes no reply if there are none.
     fn deliver_new<'p>(
         &mut self,
         entries: &Entries,
@@ -338,7 +339,8 @@ impl Turn<'_> {
         }
     }
 
-    /// With `CLAIM`, an entry comes with how long it was idle and how often it was delivered before.
+    /// Replies with one entry. With `CLAIM`, also includes its idle time and previous delivery
+    /// count.
     fn reply_delivery(
         &self,
         reply: &mut Encoder<'_>,
@@ -366,7 +368,8 @@ impl Turn<'_> {
         self.change.claimed.push((id, pending));
     }
 
-    /// Delivers again what is pending for the consumer from `start` on; for what is gone there is only its id.
+    /// Redelivers the consumer's pending entries from `start` on. A deleted entry is returned as
+    /// its id with null fields.
     fn deliver_again(
         &mut self,
         entries: &Entries,
@@ -393,7 +396,8 @@ impl Turn<'_> {
     }
 }
 
-/// The parts of a reply, one per stream that has something: how many is known only at the end.
+/// Buffers the per-stream parts of a reply, because the array header needs their number, which is
+/// known only at the end.
 struct Parts {
     bytes: BytesMut,
     version: RespVersion,

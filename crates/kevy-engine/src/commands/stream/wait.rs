@@ -11,7 +11,7 @@ use core::time::Duration;
 use kevy_proto::resp::{Args, RequestBuffer};
 use kevy_proto::time::Now;
 
-/// Whether the reader with `args` would wait if it found nothing.
+/// Whether this `XREAD` or `XREADGROUP` has the `BLOCK` option.
 pub(crate) fn stream_blocks(args: Args<'_>) -> bool {
     parse(args).is_some_and(|read| read.block_ms.is_some())
 }
@@ -59,7 +59,7 @@ impl Read<'_> {
     }
 }
 
-/// The same request, reading of its streams only the one at `key`.
+/// Rewrites an `XREAD` or `XREADGROUP` request to read only the stream at `key`.
 pub fn request_for_stream(args: Args<'_>, key: &[u8]) -> RequestBuffer {
     let Some(read) = parse(args) else {
         return RequestBuffer::from_args(args);
@@ -74,14 +74,14 @@ pub fn request_for_stream(args: Args<'_>, key: &[u8]) -> RequestBuffer {
     request
 }
 
-/// The group of an `XREADGROUP`, and the idle time from which it claims entries.
+/// The group name of an `XREADGROUP`, and the minimum idle time of its `CLAIM` option.
 pub(crate) fn awaited_group(args: Args<'_>) -> Option<(&[u8], Option<i64>)> {
     let group = parse(args)?.group?;
     Some((group.name, group.min_idle_ms))
 }
 
-/// Whether a blocked group reader would get a reply from `entry`: undelivered entries, entries delivered by
-/// `claims_by_ms`, or an error for a missing group.
+/// Whether a blocked `XREADGROUP` would now get a reply from `entry`: new entries, claimable
+/// entries last delivered at or before `claims_by_ms`, or an error for a missing group.
 pub(crate) fn group_has_news(
     entry: Option<&Entry>,
     name: &[u8],
@@ -102,12 +102,14 @@ pub(crate) fn group_has_news(
     })
 }
 
-/// Whether `args` is an `XREADGROUP` with `CLAIM`, which the mere passing of time may give something.
+/// Whether `args` is an `XREADGROUP` with `CLAIM`, which can be unblocked without a write, as
+/// pending entries become idle.
 pub fn claims_idle_entries(args: Args<'_>) -> bool {
     parse(args).is_some_and(|read| read.group.is_some_and(|group| group.min_idle_ms.is_some()))
 }
 
-/// Whether such a request may find an idle entry in `entry` at `now`.
+/// Whether the `XREADGROUP .. CLAIM` in `args` may find a claimable pending entry in the stream
+/// `entry` at `now`.
 pub fn has_idle_entries(entry: &Entry, args: Args<'_>, now: Now) -> bool {
     let Entry::Object(object) = entry else {
         return false;
@@ -136,7 +138,7 @@ mod tests {
     }
 
     impl Host {
-        /// The reply, and what the reader waits for.
+        /// Runs a command. Returns its reply, and its wait condition if it would block.
         fn run(&mut self, args: Args<'_>) -> (String, Option<Wait>) {
             let named = |command: &&crate::Command| is_option(args, 0, command.name);
             let mut command = crate::commands::families().flatten().find(named).unwrap();
@@ -197,7 +199,7 @@ mod tests {
         assert_eq!(words(&one), "XREAD BLOCK 100 COUNT 1 STREAMS t 0-0");
         let (reply, wait) = host.run(again.args());
         assert!(reply == NOTHING && wait.is_some());
-        // Two entries come before the reader has its turn again: it gets the first.
+        // Two entries are added before the retry. With `COUNT 1`, the reader must get the first.
         host.line("XADD s 6 a b");
         host.line("XADD s 7 a b");
         let (reply, wait) = host.run(again.args());
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_waits_for_what_its_group_did_not_see() {
+    fn a_blocked_xreadgroup_is_ready_on_new_entries_or_a_missing_group() {
         let mut host = Host::default();
         host.line("XGROUP CREATE block group 0 MKSTREAM");
         let request = "XREADGROUP GROUP group block BLOCK 0 STREAMS block >";
@@ -233,7 +235,7 @@ mod tests {
         assert!(host.line("XREAD BLOCK x STREAMS s $").1.is_none());
         host.line("XGROUP CREATE s g 0 MKSTREAM");
         assert!(host.line("XREADGROUP GROUP g c STREAMS s >").1.is_none());
-        // What a consumer was given already is replied at once, even if it is nothing.
+        // Reading a consumer's history never blocks, even if the history is empty.
         let history = host.line("XREADGROUP GROUP g c BLOCK 0 STREAMS s 0");
         assert!(history.1.is_none() && history.0.ends_with("*0\r\n"));
     }

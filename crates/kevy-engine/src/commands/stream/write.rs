@@ -76,7 +76,7 @@ const NOT_ABOVE_LAST: ErrorReply = ErrorReply::text(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
-/// What was added.
+/// The result of `XADD`: the new entry's id, and the entries trimmed.
 struct Added {
     id: StreamId,
     removal: Removal,
@@ -189,7 +189,7 @@ struct Options {
     end: usize,
 }
 
-/// How to trim, as far as the request says.
+/// The trimming options given in the request.
 #[derive(Clone, Copy, Debug)]
 struct TrimOption {
     keep: Keep,
@@ -208,7 +208,8 @@ impl TrimOption {
         Removal::by_trim(stream, trim, self.references)
     }
 
-    /// The most entries that go at once if the request does not say: the work of a request stays bounded.
+    /// The default `LIMIT`, which bounds the work of an approximate trim. An exact trim has no
+    /// limit (0).
     fn usual_limit(self, limits: &EncodingLimits) -> u64 {
         const BLOCKS: usize = 100;
         const LEAST: u64 = 10_000;
@@ -236,7 +237,8 @@ impl Options {
             }
             parser.at += 1;
         }
-        // Without an id there are no fields either: the number of arguments is wrong.
+        // A missing id means that there are no fields either, so the caller will report an arity
+        // error.
         let id = id.unwrap_or(NewId::Auto);
         Ok(Self {
             no_mkstream: parser.no_mkstream,
@@ -253,7 +255,8 @@ impl Options {
                 return Err(ErrorReply::Syntax);
             }
         }
-        // `LIMIT 0` counts as no limit, so the error is then the missing strategy.
+        // `LIMIT 0` counts as no limit, so on its own it causes the error for a missing `MAXLEN` or
+        // `MINID`.
         parser.trim_of_xtrim()
     }
 }
@@ -339,7 +342,8 @@ impl<'a> Parser<'a> {
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
             ));
         }
-        // Redis propagates `~` as `=` with the resulting length, and leaves the limit in the request.
+        // A replay must accept `LIMIT` without `~`, because Redis propagates `~` as `=` with the
+        // resulting length and keeps the `LIMIT`.
         if self.limit.is_some() && !self.approximately && !self.is_replayed {
             return Err(ErrorReply::text(
                 "ERR syntax error, LIMIT cannot be used without the special ~ option",

@@ -68,7 +68,8 @@ fn setrange(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     let access = ctx.keyspace.lookup_for_write(key, ctx.now, ctx.effects);
     let length = access.string()?.map_or(0, <[u8]>::len);
     if data.is_empty() {
-        // Only the log has this effect. It reserves the length of a large string whose pieces follow.
+        // In a log, an empty `SETRANGE` preallocates a large string that the following `APPEND`
+        // effects rebuild.
         if is_replayed && access.exists() && length == 0 {
             access.string_mut(0)?.reserve(offset.min(longest));
         }

@@ -73,7 +73,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Reads an option of `SET`. One that was given `before` may be repeated, and the last operand counts.
+    /// Parses a comparison option of `SET`. `before` is an earlier comparison: only the same option
+    /// may be repeated, and the last operand wins.
     #[cold]
     pub(super) fn of_set(
         option: &[u8],
@@ -87,7 +88,7 @@ impl<'a> Comparison<'a> {
             .ok_or(ErrorReply::Syntax)
     }
 
-    /// Whether the condition is true of a key with this value. A missing key equals nothing.
+    /// Evaluates the condition against a key's value. A missing key compares as unequal.
     pub(super) fn holds(self, value: Option<&[u8]>) -> Result<bool, ErrorReply> {
         let is_equal = match value {
             None => false,
@@ -140,7 +141,8 @@ fn delifeq(cx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     })
 }
 
-/// Removes `key` if it exists and `is_met`, which is given its value if that is a string.
+/// Deletes `key` if it exists and `is_met` returns true. `is_met` receives the string value, or
+/// `None` for another type.
 fn delete_if(
     cx: &mut Context<'_>,
     key: &[u8],

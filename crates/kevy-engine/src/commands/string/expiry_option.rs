@@ -32,7 +32,8 @@ impl TimeUnit {
             .map(|(_, unit)| unit)
     }
 
-    /// The moment that `number` says, for the command called `command`.
+    /// Parses `number` in this unit as an absolute deadline. `command` is used in the error
+    /// message.
     ///
     /// # Errors
     /// [`ErrorReply::NotInteger`]; [`ErrorReply::InvalidExpire`] if it is not positive or beyond 64 bits.

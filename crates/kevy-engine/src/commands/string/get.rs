@@ -1,4 +1,5 @@
-//! Reading strings, whole or in part; `GETEX` and `GETDEL` also change how long they stay.
+//! Reading strings, whole or in part. `GETEX` also changes the expiry, and `GETDEL` deletes the
+//! key.
 
 use super::expiry_option::TimeUnit;
 use super::{clamped_range, is_backwards, is_past};
@@ -7,7 +8,7 @@ use crate::{CommandSpec, Context, EventClasses, number};
 use kevy_proto::command::{ALL_KEYS, Flags, Join, Kind, Placement, Tip};
 use kevy_proto::resp::{Args, ErrorReply};
 
-/// Redis documents the same for `GETRANGE` and `SUBSTR`.
+/// The complexity text that `GETRANGE` and `SUBSTR` share.
 const RANGE_COMPLEXITY: &str = "O(N) for N bytes returned";
 
 /// The commands of this file.
@@ -187,7 +188,7 @@ fn getdel(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
 fn mget(ctx: &mut Context<'_>, args: Args<'_>) -> Result<(), ErrorReply> {
     ctx.reply.array(args.len() - 1);
     for key in args.skip(1).iter() {
-        // A key of another type counts as none.
+        // A key of another type yields null instead of an error.
         let entry = ctx.keyspace.lookup(key, ctx.now, ctx.effects);
         if entry.is_none_or(|entry| entry.reply_string(&mut ctx.reply).is_err()) {
             ctx.reply.null();

@@ -8,7 +8,7 @@ use crate::{CommandSpec, Context, EventClasses, number};
 use kevy_proto::command::{Flags, Spec};
 use kevy_proto::resp::{Args, ErrorReply};
 
-/// What all commands of this file may do.
+/// The flags that all increment commands share.
 const FLAGS: Flags = Flags::WRITE.with(Flags::DENYOOM).with(Flags::FAST);
 
 /// The commands of this file.

@@ -239,7 +239,7 @@ fn parse_set(args: Args<'_>) -> Result<SetOptions<'_>, ErrorReply> {
     Ok(options)
 }
 
-/// Sets a key and tells the log; a moment that has passed removes it instead.
+/// Sets a key with `expiry` and emits the effect. A deadline in the past deletes the key instead.
 fn store_until(
     access: &mut KeyAccess<'_>,
     effects: &mut Effects,

@@ -1,7 +1,8 @@
 //! The records of large values in a dump.
 //!
-//! A record cannot be interleaved with others. So the value is [captured](crate::value::capture) until it is the record's turn,
-//! and what is written ahead waits while its pieces go out.
+//! An RDB record cannot be interleaved with others. So a large value is
+//! [captured](crate::value::capture) until its record can be output, and other records are buffered
+//! while its pieces are output.
 
 use super::{Backlog, DumpProgress, Terms, Walk, all_walks};
 use crate::keyspace::{Entry, Keyspace};
@@ -16,26 +17,28 @@ use alloc::vec::Vec;
 pub(super) struct Large {
     pieces: Pieces,
     source: Source,
-    /// What is encoded and was not handed out.
+    /// Encoded bytes that have not been returned to the caller yet.
     records: Records,
-    /// Its beginning was handed out.
+    /// Whether the start of the record has been returned to the caller.
     is_open: bool,
 }
 
-/// Where the rest of a value is.
+/// Where to find the part of a value that has not been encoded yet.
 #[derive(Debug)]
 enum Source {
-    /// Under this key in the table of the walk.
+    /// The value is at this key in the table being dumped.
     Key(Box<[u8]>),
     Removed(Entry),
-    /// All of it is encoded.
+    /// The whole value has been encoded.
     Done,
-    /// A command has replaced the value where it should have changed it.
+    /// A command replaced the value instead of editing it, and so lost the captured state. This is
+    /// a bug.
     Lost,
 }
 
 impl Large {
-    /// `None` for an entry that is written at once, or not at all.
+    /// Starts encoding a large entry incrementally. Returns `None` if the entry has expired or is
+    /// to be encoded in one step.
     pub(super) fn begin(database: u32, entry: &mut Entry, backlog: &Backlog) -> Option<Self> {
         if !entry.has_pieces(backlog.piece_bytes) || backlog.is_expired(entry) {
             return None;
@@ -49,7 +52,7 @@ impl Large {
         })
     }
 
-    /// Frees what it keeps.
+    /// Frees the deleted entry that this record was retaining, if any.
     pub(super) fn end(self, keyspace: &mut Keyspace) {
         if let Source::Removed(entry) = self.source {
             keyspace.throw_away(entry);
@@ -70,7 +73,8 @@ impl Large {
 }
 
 impl Walk {
-    /// Hands out a piece of the first large value. Buffered records are sent before its first piece.
+    /// Returns the next piece of the first queued large value. Buffered records are output before
+    /// the value's first piece.
     pub(super) fn advance_large(
         &mut self,
         keyspace: &mut Keyspace,
@@ -112,25 +116,26 @@ impl Walk {
 }
 
 impl Keyspace {
-    /// Whether a dump has begun the value at `key`, and not written all of it.
+    /// Whether an RDB dump has partly written the value at `key`.
     pub(in crate::keyspace) fn is_needed_by_dumps(&mut self, key: &[u8]) -> bool {
         self.records_of(key).next().is_some()
     }
 
-    /// Follows a value to its new key.
+    /// Points unfinished RDB records at a renamed value's new key.
     pub(in crate::keyspace) fn rename_for_dumps(&mut self, from: &[u8], to: &[u8]) {
         let records = self.records_of(from);
         records.for_each(|large| large.source = Source::Key(to.into()));
     }
 
-    /// Writes all that is left of an entry, which is about to leave its database.
+    /// Completes the unfinished RDB records of an entry that is about to leave its database.
     pub(in crate::keyspace) fn finish_for_dumps(&mut self, entry: &mut Entry) {
         let records: Vec<_> = self.records_of(entry.key()).collect();
         records.into_iter().for_each(|large| large.finish(entry));
     }
 
-    /// Keeps a removed entry that a dump has not finished, and returns any other. Only one reader can own it,
-    /// preferably a snapshot, so the others write its rest now.
+    /// Lets an RDB dump that is still writing a removed entry take ownership of it; otherwise
+    /// returns the entry. There can be only one owner, preferably the snapshot, so all other dumps
+    /// finish encoding the entry now.
     #[cold]
     pub(in crate::keyspace) fn adopt_for_dumps(&mut self, mut entry: Entry) -> Option<Entry> {
         let is_free = (self.snapshot.as_ref()).is_none_or(|snapshot| !snapshot.needs(entry.key()));

@@ -1,7 +1,8 @@
-//! Where a record ends, found while its bytes arrive: only its structure is parsed, not its values.
+//! Finds the end of an RDB record while its bytes arrive, by parsing only its structure and not its
+//! values.
 //!
-//! Each header is looked at once, and nothing is kept but a place in a small tree, so that the work is linear in the bytes
-//! however they are cut.
+//! Each header is parsed once, and the only state is a position in the record's small grammar. So
+//! the work is linear in the input, however that is split.
 
 use super::super::{Kind, Reader};
 use alloc::vec::Vec;
@@ -11,19 +12,20 @@ use alloc::vec::Vec;
 pub(super) enum Part {
     /// A length or another number.
     Number,
-    /// A string, however it is written.
+    /// A string in any RDB encoding.
     Text,
     /// A double as text.
     DoubleText,
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u8),
     /// A count, followed by that many repetitions of these parts.
     Each(&'static [Part]),
-    /// What a module wrote: an opcode and a datum each, up to opcode 0.
+    /// Module data: pairs of an opcode and a value, ended by opcode 0.
     ModuleData,
-    /// These parts.
+    /// A sequence of parts.
     All(&'static [Part]),
-    /// An array: its number of elements, 0 or 1 and a cursor, and the elements, each behind its index.
+    /// A Redis array: the element count, a flag (0 or 1) with an optional cursor, and the elements,
+    /// each preceded by its index.
     Array,
     /// A number that selects which of these part lists follows.
     OneOf(&'static [&'static [Part]]),
@@ -35,7 +37,7 @@ const ID: Part = Bytes(16);
 const TIME: Part = Bytes(8);
 const NODES: Part = Each(&[Text, Text]);
 const PENDING: Part = Each(&[ID, TIME, Number]);
-/// Consumers without, and with, the time when they were active.
+/// The layouts of a stream group's consumers, without and with their active times.
 const CONSUMERS: Part = Each(&[Text, TIME, Each(&[ID])]);
 const ACTIVE_CONSUMERS: Part = Each(&[Text, TIME, TIME, Each(&[ID])]);
 /// What every stream begins with, and the counters that follow since the second format.
@@ -102,7 +104,7 @@ pub(super) struct Malformed;
 #[derive(Clone, Debug)]
 pub(super) struct Extent {
     frames: Vec<Frame>,
-    /// Bytes of the record that are accounted for; they may not have arrived yet.
+    /// The record's length as known so far. Some of these bytes may not have arrived yet.
     passed: u64,
     /// The element count of the record's first list: see [`Extent::has_no_elements`].
     first_count: Option<u64>,
@@ -127,7 +129,8 @@ impl Frame {
 }
 
 impl Extent {
-    /// A record of one byte and then these parts, one list after the other.
+    /// Starts measuring a record that consists of one type byte followed by all of `parts`, in
+    /// order.
     pub(super) fn new(parts: &[&'static [Part]]) -> Self {
         Self {
             frames: parts.iter().rev().map(|p| Frame::new(p, 1)).collect(),
@@ -136,7 +139,7 @@ impl Extent {
         }
     }
 
-    /// Bytes that the record has at least.
+    /// A lower bound on the record's length.
     pub(super) fn at_least(&self) -> u64 {
         self.passed
     }
@@ -146,7 +149,8 @@ impl Extent {
         self.first_count == Some(0)
     }
 
-    /// Looks at the record, which begins where `bytes` begin: its length if all of it has arrived.
+    /// Continues parsing the record at the start of `bytes`. Returns its length once all of it has
+    /// arrived.
     pub(super) fn advance(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
         while let Some(frame) = self.frames.last_mut() {
             let Some(&part) = frame.parts.get(frame.at) else {
@@ -171,7 +175,8 @@ impl Extent {
         Ok(length.filter(|length| *length <= bytes.len()))
     }
 
-    /// Accounts for `part`, which begins where `rest` begins; says whether enough of it has arrived to know its length.
+    /// Skips `part`, which is at the start of `rest`. Returns false if too few bytes have arrived
+    /// to know its length.
     fn pass(&mut self, part: Part, rest: &[u8]) -> Result<bool, Malformed> {
         let (length, inside) = match part {
             Number => (number(rest)?.map(|(_, length)| length), None),
@@ -259,7 +264,7 @@ fn array_header(bytes: &[u8]) -> Result<Option<(u64, u64)>, Malformed> {
     Ok(cursor_bytes.map(|cursor| (count, length + 1 + cursor)))
 }
 
-/// How many bytes a string takes, if that can be told yet.
+/// The encoded size of a string, or `None` if its header is incomplete.
 fn text(bytes: &[u8]) -> Result<Option<u64>, Malformed> {
     match bytes.first() {
         None => Ok(None),
@@ -312,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_ends_where_its_parts_end() {
+    fn record_length_is_found_for_each_kind_of_part() {
         assert_eq!(found(&[&[Text]], b"\0\x03abcd"), Ok(Some(5)));
         assert_eq!(found(&[&[Text]], b"\0\xc1abcd"), Ok(Some(4)));
         assert_eq!(found(&[&[Text]], b"\0\xc3\x02\x40\x40abcd"), Ok(Some(7)));

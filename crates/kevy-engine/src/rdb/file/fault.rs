@@ -1,41 +1,41 @@
-//! Why a file cannot be read, or not to its end.
+//! Errors in reading an RDB file.
 
 use super::super::Kind;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// What is wrong, and where.
+/// An error in an RDB file, with its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The byte of the file at which the record begins that cannot be read.
+    /// The file offset of the unreadable record.
     pub offset: u64,
-    /// Its key, if it has one that can be read.
+    /// The record's key, if it could be read.
     pub key: Option<Vec<u8>>,
-    /// What is wrong with it.
+    /// The cause of the error.
     pub kind: FaultKind,
 }
 
-/// What is wrong.
+/// The cause of an error in an RDB file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
     /// The file does not begin as an RDB file does.
     NotRdb,
-    /// The file is of this version: older than 2, or none that its magic can have.
+    /// An unsupported RDB version: below 2, or out of range for the `REDIS` or `VALKEY` magic.
     Version(u16),
     /// No record begins with this byte.
     UnknownRecord(u8),
-    /// The value was written by a module, by its format of before Redis 4 or by that since then.
+    /// The value belongs to a Redis module, in either the old format or that of Redis 4 and later.
     ModuleValue(Option<ModuleId>),
     /// The value is an array.
     ArrayValue,
-    /// A record that is no key does not hold what it must.
+    /// A record other than a key is corrupt.
     Damaged,
-    /// A value does not hold what it must.
+    /// A value of this RDB type is corrupt.
     DamagedValue(Kind),
     /// A record of at least this many bytes; more than
     /// [`LONGEST_RECORD_BYTES`](super::LONGEST_RECORD_BYTES) are not read.
     TooLong(u64),
-    /// The file ends before it says that it does.
+    /// The input ends before the end-of-file record is complete.
     Truncated,
     /// The file is complete, but its checksum is wrong.
     Checksum {
@@ -46,7 +46,7 @@ pub enum FaultKind {
     },
 }
 
-/// Which module wrote something: nine characters of six bits and a version of ten.
+/// A Redis module type id: a name of nine 6-bit characters, and a 10-bit version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModuleId(pub u64);
 
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_module_id_decodes_to_its_name() {
-        // "test-type" and version 7, as redis/modules-api-ref draws it.
+        // Build the id for "test-type" version 7, as Redis's modules API reference lays it out.
         let name = b"test-type".iter().fold(0, |id, byte| {
             let place = ModuleId::CHARACTERS.iter().position(|c| c == byte);
             id << 6 | place.unwrap_or_default() as u64

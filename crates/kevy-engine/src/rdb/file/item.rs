@@ -1,4 +1,4 @@
-//! What a reader finds in a file.
+//! The items that are read from an RDB file.
 
 use super::super::{Decoded, UnsupportedType};
 use super::fault::ModuleId;
@@ -10,18 +10,18 @@ use kevy_proto::time::UnixMillis;
 pub enum Step<'a> {
     /// The next item of the file.
     Item(Item<'a>),
-    /// More bytes are needed to tell.
+    /// More input is needed.
     NeedsMore,
     /// Nothing: the file has ended.
     Ended,
 }
 
-/// Something in a file.
+/// One item of an RDB file.
 #[derive(Debug)]
 pub enum Item<'a> {
     /// The file's version.
     Version(u16),
-    /// Something about the file: `redis-ver` and its like.
+    /// An auxiliary metadata field, such as `redis-ver`.
     Aux {
         /// The field's name.
         name: Cow<'a, [u8]>,
@@ -37,26 +37,27 @@ pub enum Item<'a> {
         /// The number of keys with a deadline.
         with_deadline: u64,
     },
-    /// How many keys a slot of the database has, of a cluster's node.
+    /// The key counts of one hash slot, written by Redis Cluster nodes.
     SlotSizes {
         /// The slot.
         slot: u64,
-        /// All its keys.
+        /// The number of keys in the slot.
         keys: u64,
         /// The number of keys with a deadline.
         with_deadline: u64,
     },
     /// A library of functions, as code.
     Function(Cow<'a, [u8]>),
-    /// What a module remembers. It was not looked at.
+    /// A module's auxiliary data, which is skipped.
     ModuleAux(ModuleId),
     /// A key.
     Key(KeyItem<'a>),
-    /// A key whose value has no elements, left by a fault of an old Redis: Redis leaves it out.
+    /// A key with an empty collection, written by a bug in old Redis versions. Redis skips such
+    /// keys on loading.
     EmptyKey(Cow<'a, [u8]>),
     /// A key whose value was passed over ([`FileReader::passing_unsupported`](super::FileReader::passing_unsupported)).
     Unsupported(UnsupportedKey<'a>),
-    /// The end. `checked`: there was a checksum, and it is right.
+    /// The end of the file. Its checksum, if any, was correct.
     End {
         /// Whether there was a checksum.
         checked: bool,
@@ -74,7 +75,7 @@ pub struct KeyItem<'a> {
     pub deadline: Option<UnixMillis>,
     /// Seconds since it was used.
     pub idle_seconds: u32,
-    /// How often it was used, if that was counted.
+    /// The key's LFU counter, if the file has one.
     pub frequency: Option<u8>,
     /// Where in the file it begins.
     pub offset: u64,

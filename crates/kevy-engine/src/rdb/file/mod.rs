@@ -34,7 +34,7 @@ pub use item::{Item, KeyItem, Step, UnsupportedKey};
 pub use reader::{FileReader, LONGEST_RECORD_BYTES};
 pub use writer::{FileVersion, FileWriter, NeedsNewer, Records};
 
-/// The byte before a record that is no key.
+/// The first byte of each record type other than a key.
 mod opcode {
     /// What a module attaches to a key (Redis 8.6), or a slot migration under way (Valkey 9).
     pub(super) const METADATA: u8 = 0xf3;

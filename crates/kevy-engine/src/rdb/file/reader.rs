@@ -1,4 +1,4 @@
-//! From the bytes of a file to its keys.
+//! An incremental reader of RDB files.
 
 use super::super::unsupported::{ARRAY, MODULE_1, MODULE_2};
 use super::super::{
@@ -25,12 +25,12 @@ const CHECKSUM_SINCE: u16 = 5;
 /// Bytes of the buffer that are kept from one record to the next.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// Reads a file piece by piece: [`push`](Self::push) bytes, take [`next`](Self::next) until it wants more, and at the
-/// file's end say so ([`end`](Self::end)).
+/// Reads an RDB file incrementally. [`push`](Self::push) bytes, call [`next`](Self::next) until it
+/// needs more, and call [`end`](Self::end) when the input is exhausted.
 #[derive(Debug)]
 pub struct FileReader {
     limits: EncodingLimits,
-    /// Bytes that have arrived; those before `start` are done with.
+    /// Buffered input. The bytes before `start` have been consumed.
     buffer: Vec<u8>,
     start: usize,
     /// Where in the file `start` is.
@@ -66,11 +66,11 @@ enum Record {
     /// A record that concerns no key.
     Plain(Plain),
     Key(Kind),
-    /// A key and the number of the module that wrote its value; the rest is not looked for.
+    /// A key with a module value, which is an error. Only the key and the module id are parsed.
     ModuleValue,
-    /// A key that holds an array; its value is not looked for.
+    /// A key with an array value, which is an error. Only the key is parsed.
     ArrayValue,
-    /// A key and all of a value that is passed over.
+    /// A key of an unsupported type, whose value is skipped.
     Unsupported,
     End,
 }
@@ -93,7 +93,7 @@ enum Plain {
     ModuleAux,
 }
 
-/// What records before a key say of it.
+/// A key's attributes, collected from the records that precede it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Attributes {
     deadline: Option<UnixMillis>,
@@ -102,7 +102,8 @@ struct Attributes {
 }
 
 impl FileReader {
-    /// A reader at the start of a file. Values are stored as `limits` say.
+    /// Creates a reader at the start of a file. `limits` determine the in-memory encoding of the
+    /// values.
     pub fn new(limits: EncodingLimits) -> Self {
         Self {
             limits,
@@ -119,14 +120,15 @@ impl FileReader {
         }
     }
 
-    /// Lets keys of types that kevy does not have come as [`Item::Unsupported`]. Otherwise they are faults.
+    /// Reports keys of types that kevy lacks as [`Item::Unsupported`] instead of failing.
     #[must_use]
     pub fn passing_unsupported(mut self) -> Self {
         self.passes_unsupported = true;
         self
     }
 
-    /// The next bytes of the file. Bytes that were not yet read are kept, so take all items first.
+    /// Appends the next bytes of the file. Unread bytes accumulate in memory, so drain the
+    /// available items first.
     pub fn push(&mut self, bytes: &[u8]) {
         // Checksum all consumed bytes at once, since many small updates are slow.
         self.digest.update(&self.buffer[..self.start]);
@@ -142,12 +144,12 @@ impl FileReader {
         self.offset
     }
 
-    /// Bytes that are held.
+    /// The capacity of the input buffer.
     pub fn held_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// There are no more bytes.
+    /// Checks that the file is complete, once there is no more input.
     ///
     /// # Errors
     /// [`FaultKind::Truncated`] if the file has not ended.
@@ -160,7 +162,8 @@ impl FileReader {
         }
     }
 
-    /// The bytes pushed that come after the end of the file: an append-only file goes on there.
+    /// The unconsumed input. After the RDB preamble of an append-only file, this is the start of
+    /// the commands.
     pub fn rest(&self) -> &[u8] {
         &self.buffer[self.start..]
     }
@@ -257,7 +260,8 @@ impl FileReader {
         Ok((record, Extent::new(&[parts])))
     }
 
-    /// Takes a record of `length` bytes that says something of the next key.
+    /// Consumes a record of `length` bytes that sets the next key's deadline, idle time or
+    /// frequency.
     fn take_attribute(&mut self, attribute: Attribute, length: usize) -> Result<(), Fault> {
         let mut reader = self.reader(self.start..self.start + length);
         let mut all = self.attributes;
@@ -280,7 +284,7 @@ impl FileReader {
         Ok(())
     }
 
-    /// Takes any other record of `length` bytes.
+    /// Consumes and decodes a record of `length` bytes that is not a key attribute.
     fn item(&mut self, record: Record, length: usize, empty: bool) -> Result<Item<'_>, Fault> {
         let offset = self.offset;
         let range = self.start..self.start + length;
@@ -379,7 +383,7 @@ impl FileReader {
         })
     }
 
-    /// Reads what a record holds behind its first byte.
+    /// A reader over the body of a record, after its type byte.
     fn reader(&self, record: Range<usize>) -> Reader<'_> {
         Reader::new(&self.buffer[record.start + 1..record.end])
     }
@@ -464,7 +468,7 @@ fn is_vacant(kind: Kind, mut reader: Reader<'_>) -> bool {
     }
 }
 
-/// What a record says that is about no key.
+/// Decodes a record that does not belong to a key.
 fn plain(record: Plain, mut reader: Reader<'_>) -> Option<Item<'_>> {
     Some(match record {
         Plain::Aux => Item::Aux {

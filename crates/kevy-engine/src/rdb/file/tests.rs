@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use kevy_proto::time::UnixMillis;
 use proptest::prelude::*;
 
-/// A keyspace with each of the examples of values, the key being its name; every second one has a deadline.
+/// A keyspace with each example value stored under its name. Every second key has a deadline.
 fn filled() -> Keyspace {
     let mut all = Keyspace::new(1);
     for (index, (name, commands)) in examples().into_iter().enumerate() {
@@ -44,7 +44,7 @@ fn written(keyspace: &Keyspace, version: FileVersion) -> Vec<u8> {
     bytes
 }
 
-/// What was read: the items in words, and the keys.
+/// The result of reading a file: a description of each item, and the loaded keys.
 type Seen = (Vec<String>, Keyspace);
 
 fn read(bytes: &[u8], piece: usize) -> Result<Seen, Fault> {
@@ -168,7 +168,7 @@ fn records_of_every_kind_are_read() {
 }
 
 #[test]
-fn keys_without_elements_are_left_out_however_they_are_packed() {
+fn empty_collections_are_reported_as_empty_keys_in_every_packed_encoding() {
     let ziplist = b"\x0b\0\0\0\x0a\0\0\0\0\0\xff";
     let listpack = b"\x07\0\0\0\0\0\xff";
     let packed: [(u8, &[u8]); 8] = [
@@ -312,7 +312,7 @@ fn unreadable_files_give_the_matching_fault() {
 }
 
 #[test]
-fn an_announced_length_allocates_nothing() {
+fn a_huge_declared_length_is_not_preallocated() {
     let mut reader = FileReader::new(EncodingLimits::default());
     reader.push(b"REDIS0012\0\x01k\x80\x7f\xff\xff\xff");
     while let Step::Item(_) = reader.next().unwrap() {}

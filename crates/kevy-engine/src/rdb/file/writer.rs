@@ -1,4 +1,4 @@
-//! From keys to the bytes of a file.
+//! An incremental writer of RDB files.
 
 use super::super::pieces::Pieces;
 use super::super::{Encoded, Kind, payload, put_length, put_string};
@@ -20,7 +20,7 @@ pub enum FileVersion {
     Redis7_0 = 10,
     /// What Redis 7.4 and later read: fields of hashes may have deadlines.
     Redis7_4 = 12,
-    /// What Valkey 9 and later read: the same in Valkey's format.
+    /// Readable by Valkey 9 and later: hash field deadlines use Valkey's format.
     Valkey9 = 80,
 }
 
@@ -54,8 +54,9 @@ pub struct NeedsNewer {
     pub key: Vec<u8>,
 }
 
-/// Writes a file: a header, [`aux`](Self::aux), one [`database`](Self::database), its keys, and the
-/// [`finish`](Self::finish); what was made of it so far is [taken](Self::take) as often as the caller likes.
+/// Writes an RDB file. Call [`aux`](Self::aux), then [`database`](Self::database), then add the
+/// keys, and end with [`finish`](Self::finish). [`take`](Self::take) drains the output at any
+/// point.
 #[derive(Debug)]
 pub struct FileWriter {
     version: FileVersion,
@@ -81,12 +82,12 @@ impl FileWriter {
         }
     }
 
-    /// Says something about the file. Redis ignores names that it does not know.
+    /// Writes an auxiliary metadata field. Redis ignores names that it does not know.
     pub fn aux(&mut self, name: &[u8], value: &[u8]) {
         put_aux(&mut self.out, name, value);
     }
 
-    /// Says that kevy wrote the file, and when.
+    /// Writes the metadata fields with kevy's version and the creation time.
     pub fn origin(&mut self, now: UnixMillis) {
         self.aux(b"kevy-ver", env!("CARGO_PKG_VERSION").as_bytes());
         self.aux(b"redis-bits", b"64");
@@ -117,7 +118,8 @@ impl FileWriter {
         put_length(&mut self.out, with_deadline);
     }
 
-    /// Writes a key. Fields of hashes that have expired at `fields_now_ms` are left out; says whether anything is left.
+    /// Writes a key, omitting hash fields that have expired at `fields_now_ms`. Returns false, and
+    /// writes nothing, if all fields have.
     ///
     /// # Errors
     /// The key cannot be written in the file's version; nothing of it was.
@@ -125,7 +127,7 @@ impl FileWriter {
         self.key_with_access(entry, None, fields_now_ms)
     }
 
-    /// Writes a key with its idle time or its counter.
+    /// Writes a key with its idle time or LFU counter.
     ///
     /// # Errors
     /// As [`FileWriter::key`].
@@ -138,7 +140,8 @@ impl FileWriter {
         put_key(&mut self.out, self.version, (entry, access), fields_now_ms)
     }
 
-    /// Writes keys that were encoded for this file's version. `sizes` are those of their database, if they are its first.
+    /// Writes keys that were already encoded for this file's version. With a database's first keys,
+    /// pass its total and expiring key counts as `sizes`.
     pub fn records(&mut self, records: &Records, sizes: Option<(u64, u64)>) {
         if self.selected.replace(records.database) != Some(records.database) {
             self.out.push(opcode::DATABASE);
@@ -158,12 +161,12 @@ impl FileWriter {
         self.out.extend_from_slice(record);
     }
 
-    /// Bytes that wait to be taken.
+    /// The size of the buffered output.
     pub fn waiting_bytes(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes the bytes that follow those taken before.
+    /// Drains the buffered output.
     pub fn take(&mut self) -> Vec<u8> {
         self.digest.update(&self.out);
         if self.out.capacity() > KEPT_BYTES {
@@ -174,7 +177,7 @@ impl FileWriter {
         taken
     }
 
-    /// Ends the file; what is left to be taken.
+    /// Writes the end marker and checksum, and returns the remaining output.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         self.out.push(opcode::END);
@@ -184,7 +187,7 @@ impl FileWriter {
     }
 }
 
-/// Keys of one database, encoded apart from their file.
+/// Encoded RDB records of one database, to be passed to [`FileWriter::records`].
 #[derive(Debug)]
 pub struct Records {
     database: u32,
@@ -202,7 +205,8 @@ impl Records {
         self.database
     }
 
-    /// Adds the beginning of a key's record. Its pieces must follow before anything else. `None` as for [`Pieces::begin`].
+    /// Starts the record of a large value. The returned encoder's output must be appended before
+    /// any other record. Returns `None` when [`Pieces::begin`] does.
     pub(crate) fn begin_pieces(
         &mut self,
         version: FileVersion,
@@ -215,7 +219,7 @@ impl Records {
         Some(pieces)
     }
 
-    /// Where the pieces go.
+    /// The buffer to which the rest of a started record is appended.
     pub(crate) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }

@@ -43,7 +43,7 @@ impl<'a> Field<'a> {
             .then_some((value << 4 | name << 1 | 1) as u8)
     }
 
-    /// Bytes it takes.
+    /// The encoded size of the field.
     pub(super) fn len_bytes(self) -> usize {
         if self.short_head().is_some() {
             return 1 + self.name.len() + self.value.len();
@@ -60,7 +60,7 @@ impl<'a> Field<'a> {
             + self.value.len()
     }
 
-    /// Appends it to `bytes`.
+    /// Appends the encoded field to `bytes`.
     pub(super) fn push(self, bytes: &mut Vec<u8>) {
         if let Some(head) = self.short_head() {
             bytes.push(head);
@@ -78,14 +78,14 @@ impl<'a> Field<'a> {
         bytes.extend_from_slice(self.value);
     }
 
-    /// Whether the field differs from `old`, which has its name, only in the bytes of the value.
-    /// Those end both encodings.
+    /// Whether this field can replace `old`, which has the same name, by overwriting just the value
+    /// bytes at the end of its encoding.
     #[inline]
     pub(super) fn has_layout_of(self, old: Field<'_>) -> bool {
         self.value.len() == old.value.len() && self.deadline == old.deadline
     }
 
-    /// Its bytes alone.
+    /// Encodes the field into a new vector.
     pub(super) fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.len_bytes());
         self.push(&mut bytes);
@@ -132,7 +132,7 @@ fn read_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
-/// A field on its own.
+/// An owned, encoded field of a large hash.
 #[derive(Clone, Debug)]
 pub(super) struct OwnField(
     /// Invariant: written by [`Field::push`].
@@ -144,7 +144,7 @@ impl OwnField {
         Self(field.to_bytes().into())
     }
 
-    /// Replaces it by a field of the same name.
+    /// Replaces the contents with `field`, which must have the same name.
     pub(super) fn replace(&mut self, field: Field<'_>) {
         if field.has_layout_of(self.field()) {
             let start = self.0.len() - field.value.len();
@@ -158,7 +158,7 @@ impl OwnField {
     pub(super) fn field(&self) -> Field<'_> {
         match Field::read(&self.0) {
             Some((field, _)) => field,
-            // Unreachable by the invariant.
+            // Unreachable, since the bytes were written by `Field::push`.
             None => Field {
                 name: &[],
                 value: &[],

@@ -1,4 +1,4 @@
-//! A large hash: a table of fields, and the deadlines of those that have one in their order.
+//! A large hash: a table of fields, and an index of the expiring fields ordered by deadline.
 
 use super::emit_fields;
 use super::field::{Field, OwnField};
@@ -25,7 +25,7 @@ pub(super) struct Large {
 }
 
 impl Large {
-    /// An empty hash whose hash function `seed` decides.
+    /// Creates an empty hash, with `seed` for its hash function.
     pub(super) fn new(seed: u64) -> Self {
         Self {
             table: SegmentedTable::new(seed),
@@ -55,7 +55,7 @@ impl Large {
             + self.deadlines.heap_bytes()
     }
 
-    /// What the allocations of the fields cost.
+    /// The total size of the fields' allocations.
     pub(super) fn fields_bytes(&self) -> usize {
         self.fields_bytes
     }
@@ -147,7 +147,8 @@ impl Large {
         chosen.into_iter().map(OwnField::field).collect()
     }
 
-    /// To be called before a field is added, changed or removed.
+    /// Saves a field's old state for running snapshots and transfers. Must be called before the
+    /// field is added, changed or removed.
     #[inline]
     fn preserve(&mut self, name: &[u8]) {
         for capture in self.capture.all() {

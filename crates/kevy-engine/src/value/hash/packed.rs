@@ -88,7 +88,7 @@ impl Packed {
         self.iter().find(|field| field.name == name)
     }
 
-    /// Adds a field or replaces it where it stands; says whether it is new.
+    /// Adds a field, or replaces it at its current position. Returns whether it is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
         let Some((place, old)) = self.place_of(field.name) else {
             let end = self.0.len();
@@ -126,7 +126,7 @@ impl Packed {
         names
     }
 
-    /// The earliest deadline of a field: a walk over all of them if any has one.
+    /// The earliest field deadline. This scans all fields, unless none has a deadline.
     #[inline]
     pub(super) fn next_deadline(&self) -> Option<i64> {
         self.has_deadlines().then(|| self.earliest_deadline())?
@@ -137,7 +137,7 @@ impl Packed {
         self.iter().filter_map(|field| field.deadline).min()
     }
 
-    /// The head, and how many bytes it takes.
+    /// Decodes the header (field count and flags), and returns it with its size in bytes.
     #[inline]
     fn head(&self) -> (usize, usize) {
         match self.0.first_or_zero() {
@@ -165,7 +165,8 @@ impl Packed {
         }
     }
 
-    /// Puts `field` in the place of `range`, which holds one field or lies empty at the end.
+    /// Replaces the bytes in `range` with `field`, or removes them. `range` must cover one field,
+    /// or be empty and at the end.
     fn splice(&mut self, range: Range<usize>, field: Option<Field<'_>>) {
         let (head, head_bytes) = self.head();
         let len =

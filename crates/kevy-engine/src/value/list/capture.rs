@@ -1,4 +1,5 @@
-//! The capture of a large list: its pieces as they were, in order.
+//! Copy-on-write state for serializing a large list: its nodes (pieces) are emitted in order, with
+//! their original contents.
 
 use super::packed::Packed;
 use crate::Effects;
@@ -7,19 +8,21 @@ use crate::value::emit_in_batches;
 use alloc::collections::{BTreeMap, VecDeque};
 use core::ops::Range;
 
-/// Marks a piece that the capture does not need, because it is new, already saved or already written.
+/// Marks a list node that needs no copy-on-write, because it is new, already saved or already
+/// emitted.
 const UNNEEDED: u32 = u32::MAX;
 
-/// Follows every change of a list's pieces.
+/// Tracks changes to a list's nodes while a snapshot or transfer reads the list.
 #[derive(Debug)]
 pub(super) struct ListCapture {
-    /// For each piece of the list, the number that it had when the capture began.
+    /// For each current node of the list, its index when the capture began.
     origins: VecDeque<u32>,
-    /// So many of the first origins are known to be [`UNNEEDED`].
+    /// The length of the prefix of `origins` that is known to be all [`UNNEEDED`].
     passed: usize,
-    /// Pieces that were changed or removed before they were written, as they were.
+    /// The original contents of nodes that were changed or removed before they were emitted, by
+    /// original index.
     saved: BTreeMap<u32, Packed>,
-    /// The original numbers of the pieces that are not written yet.
+    /// The original indexes of the nodes that have not been emitted yet.
     left: Range<u32>,
 }
 
@@ -35,7 +38,8 @@ impl ListCapture {
         }
     }
 
-    /// Piece `number` is about to be changed or removed. `piece` gives it, if it is needed.
+    /// Saves list node `number` before it is changed or removed. `piece` is called for its contents
+    /// only if they are still needed.
     #[cold]
     pub(super) fn preserve(&mut self, number: usize, piece: impl FnOnce() -> Packed) {
         let origin = core::mem::replace(&mut self.origins[number], UNNEEDED);
@@ -49,13 +53,13 @@ impl ListCapture {
         self.passed += usize::from(number < self.passed);
     }
 
-    /// Pieces that were preserved are gone.
+    /// Records the removal of these list nodes, for which `preserve` has already been called.
     pub(super) fn note_removed(&mut self, numbers: Range<usize>) {
         self.passed -= numbers.end.min(self.passed) - numbers.start.min(self.passed);
         self.origins.drain(numbers);
     }
 
-    /// The empty ones of `pieces` are about to go.
+    /// Records that the empty nodes in `pieces` are about to be removed.
     pub(super) fn note_emptied(&mut self, pieces: &VecDeque<Packed>) {
         let mut pieces = pieces.iter();
         self.origins
@@ -63,7 +67,8 @@ impl ListCapture {
         self.passed = 0;
     }
 
-    /// Emits about `bytes` more; says whether that was all.
+    /// Emits `RPUSH` effects for about `bytes` more of the original list. Returns whether the list
+    /// is finished.
     pub(super) fn emit(
         &mut self,
         pieces: &VecDeque<Packed>,
@@ -85,7 +90,8 @@ impl ListCapture {
         self.left.is_empty()
     }
 
-    /// Finds the current index of the first piece that the capture still needs.
+    /// Finds the current index of the node that was originally at `origin`, and marks it as
+    /// emitted.
     fn pass(&mut self, origin: u32) -> usize {
         while self.origins[self.passed] != origin {
             self.passed += 1;

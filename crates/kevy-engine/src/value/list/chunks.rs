@@ -1,4 +1,5 @@
-//! A large list: a deque of pieces, each a [`Packed`] of limited size.
+//! A large list, like Redis's quicklist: a deque of nodes (*pieces*), each a [`Packed`] of limited
+//! size.
 //!
 //! Every piece knows how many elements it has, so that an index is found by adding counts, from the nearer end, and
 //! only one piece is walked. No piece is ever empty.
@@ -12,17 +13,17 @@ use crate::value::capture::{AnyCapture, Capturable, Capture, Piece, Reader};
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
-/// What Redis adds to an element when it asks whether a piece has room for it, bytes.
+/// The per-element overhead that Redis assumes when it checks whether a quicklist node has room.
 const ESTIMATED_OVERHEAD_BYTES: u64 = 8;
 
-/// Pieces in order.
+/// A large list, stored as a deque of packed nodes (pieces).
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     /// Invariant: none is empty.
     pieces: VecDeque<Packed>,
-    /// The sum of the pieces' lengths.
+    /// The total number of elements.
     len: usize,
-    /// The sum of what the pieces hold on the heap.
+    /// The total heap usage of the nodes.
     piece_bytes: usize,
     capture: Capture<ListCapture>,
 }
@@ -30,7 +31,7 @@ pub(super) struct Chunks {
 impl Clone for Chunks {
     fn clone(&self) -> Self {
         let pieces = self.pieces.clone();
-        // A copy has no spare room, so it is smaller.
+        // Recompute the size, because cloned nodes have no spare capacity.
         let piece_bytes = pieces.iter().map(Packed::heap_bytes).sum();
         Self {
             pieces,
@@ -51,12 +52,12 @@ impl Chunks {
         chunks
     }
 
-    /// The only piece, if there is but one.
+    /// The list's node, if it has exactly one.
     pub(super) fn only(&self) -> Option<&Packed> {
         self.pieces.front().filter(|_| self.pieces.len() == 1)
     }
 
-    /// Takes the first piece out, or nothing if there is none.
+    /// Removes and returns the first node, or an empty node if there is none.
     pub(super) fn take_first(&mut self) -> Packed {
         if self.pieces.is_empty() {
             return Packed::default();
@@ -93,12 +94,12 @@ impl Chunks {
         }
     }
 
-    /// The pieces, in two runs.
+    /// The list's nodes, as the two slices of the deque.
     pub(super) fn pieces(&self) -> (&[Packed], &[Packed]) {
         self.pieces.as_slices()
     }
 
-    /// The piece that holds the element at `index`, which is there, and the element's index in it.
+    /// Maps a list index, which must be in bounds, to a node number and an index within that node.
     pub(super) fn locate(&self, index: usize) -> (usize, usize) {
         if index <= self.len / 2 {
             let mut before = 0;
@@ -135,7 +136,8 @@ impl Chunks {
             });
             return;
         }
-        // The end piece becomes an inner one, which rarely changes, so free its spare room.
+        // The end node is about to become an interior node, which rarely changes, so free its spare
+        // capacity.
         if number < self.pieces.len() {
             self.change(number, Packed::shrink_to_fit);
         }
@@ -147,7 +149,8 @@ impl Chunks {
         }
     }
 
-    /// Adds an element before the one at `index` of piece `number`, or after it.
+    /// Inserts an element at `index` within node `number`, splitting the node if it becomes too
+    /// large.
     pub(super) fn insert(&mut self, number: usize, index: usize, element: &[u8], limit: Limit) {
         self.change(number, |piece| piece.insert(index, element));
         self.divide(number, index, limit);
@@ -159,7 +162,8 @@ impl Chunks {
         self.divide(number, index, limit);
     }
 
-    /// Removes the elements of `range`, which are there; whole pieces at once.
+    /// Removes the elements in `range`, which must be in bounds. Fully covered nodes are dropped
+    /// without decoding them.
     pub(super) fn remove(&mut self, range: Range<usize>) {
         let mut left = range.len();
         if left == 0 {
@@ -185,7 +189,8 @@ impl Chunks {
         self.discard(whole);
     }
 
-    /// Removes elements equal to `element` from the given end on, at most `most`; says how many.
+    /// Removes up to `most` elements equal to `element`, starting at the end `from`. Returns the
+    /// number removed.
     pub(super) fn remove_equal(&mut self, from: End, element: &[u8], most: usize) -> usize {
         let mut removed = 0;
         let pieces = self.pieces.len();
@@ -197,7 +202,8 @@ impl Chunks {
                 End::Left => step,
                 End::Right => pieces - 1 - step,
             };
-            // Skip a piece without a match, because a capture would copy it as soon as it is opened for a change.
+            // Skip a node without a match, because `change` would needlessly copy it for a running
+            // snapshot.
             if self.is_captured() && !self.pieces[number].iter().any(|e| e == element) {
                 continue;
             }
@@ -217,8 +223,8 @@ impl Chunks {
         removed
     }
 
-    /// Splits piece `number`, changed at `index`, until it keeps to the limit: an element too large for any piece
-    /// stands alone.
+    /// Splits node `number` if the change at `index` made it exceed the limit. An element above
+    /// half the byte limit gets a node of its own.
     fn divide(&mut self, number: usize, index: usize, limit: Limit) {
         let piece = &self.pieces[number];
         let exceeds = |piece: &Packed| limit.is_exceeded_by(piece.listpack_bytes(), piece.len());
@@ -247,7 +253,7 @@ impl Chunks {
         }
     }
 
-    /// Changes piece `number` and keeps the sums.
+    /// Changes node `number`, saving it first for running snapshots, and updates the cached totals.
     fn change<R>(&mut self, number: usize, change: impl FnOnce(&mut Packed) -> R) -> R {
         let piece = &mut self.pieces[number];
         for capture in self.capture.all() {

@@ -1,8 +1,9 @@
-//! The size of the pieces of a list.
+//! The size limit of a list's nodes.
 
 use crate::value::EncodingLimits;
 
-/// How much one piece may hold, by `list-max-listpack-size`: bytes of a listpack or a number of elements.
+/// The capacity of one list node according to `list-max-listpack-size`, in listpack bytes or in
+/// elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Limit {
     Bytes(u64),
@@ -10,13 +11,13 @@ pub(super) enum Limit {
 }
 
 impl Limit {
-    /// A piece limited by its count never has more bytes (Redis: `SIZE_SAFETY_LIMIT`).
+    /// The byte limit for list nodes that are limited by element count (Redis: `SIZE_SAFETY_LIMIT`).
     pub(super) const MOST_BYTES: u64 = 8192;
 
     pub(super) fn of(limits: &EncodingLimits) -> Self {
         match limits.list_max_listpack_size {
             count @ 1.. => Self::Count(count as usize),
-            // Redis allows at least one element per piece.
+            // Redis allows at least one element per quicklist node.
             0 => Self::Count(1),
             -1 => Self::Bytes(4 << 10),
             -2 => Self::Bytes(8 << 10),

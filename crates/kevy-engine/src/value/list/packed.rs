@@ -6,9 +6,9 @@
 //! length:  7 bits a byte, the lowest first; the high bit says that more follow
 //! ```
 //!
-//! The length stands on both sides so that one walks from either end. The room in front makes pushing to the front as
-//! cheap as to the back, and popping there a matter of moving `start`. Beside its own bytes it counts those that Redis's
-//! listpack would take for the same elements, because Redis's limits are given in these.
+//! The length is stored on both sides, for iteration from either end. Spare room in front makes
+//! pushing there as cheap as at the back, and popping there only moves `start`. The size of the
+//! equivalent Redis listpack is tracked too, because Redis's limits refer to it.
 
 use crate::heap::allocated;
 use crate::mover::Mover;
@@ -16,7 +16,7 @@ use crate::number::parse_i64;
 use crate::varint::varint_len;
 use alloc::vec::Vec;
 
-/// What a listpack takes beside its elements: a header and an end mark, bytes.
+/// The size of a listpack's header and end mark.
 const LISTPACK_FRAME_BYTES: u64 = 7;
 /// An allocation of up to this size is kept, however little of it is used.
 const SMALL_BYTES: usize = 64;
@@ -28,7 +28,7 @@ pub(in crate::value) struct Packed {
     bytes: Vec<u8>,
     start: u32,
     count: u32,
-    /// What the elements would take in a listpack, without its frame.
+    /// The size that the elements would have in a Redis listpack, without its header and end mark.
     listpack_bytes: u64,
 }
 
@@ -45,7 +45,7 @@ impl Packed {
         self.count == 0
     }
 
-    /// What a listpack of the same elements takes, bytes.
+    /// The size of a Redis listpack with the same elements.
     pub(in crate::value) fn listpack_bytes(&self) -> u64 {
         LISTPACK_FRAME_BYTES + self.listpack_bytes
     }
@@ -99,13 +99,14 @@ impl Packed {
         self.insert_at(offset, element);
     }
 
-    /// Removes `count` elements from `index` on; there are as many.
+    /// Removes `count` elements starting at `index`. The range must be in bounds.
     pub(in crate::value) fn remove(&mut self, index: usize, count: usize) {
         self.remove_at(self.offset_of(index), count);
         self.fit();
     }
 
-    /// Removes the elements equal to `element`, the first `skip` of them excepted, at most `most`; says how many.
+    /// Removes up to `most` elements equal to `element`, after skipping the first `skip` matches.
+    /// Returns the number removed.
     pub(in crate::value) fn remove_equal(
         &mut self,
         element: &[u8],
@@ -156,7 +157,7 @@ impl Packed {
         tail
     }
 
-    /// Gives back the room on both sides: for what is unlikely to change.
+    /// Frees the spare capacity at both ends. Used for nodes that are unlikely to change.
     pub(in crate::value) fn shrink_to_fit(&mut self) {
         self.close_front();
         self.bytes.shrink_to_fit();
@@ -191,7 +192,7 @@ impl Packed {
         self.listpack_bytes += listpack_entry_bytes(element);
     }
 
-    /// Makes `room` bytes at `offset` of the data, to be written.
+    /// Opens a gap of `room` bytes at `offset` in the data, and returns it for the caller to fill.
     fn open(&mut self, offset: usize, room: usize) -> &mut [u8] {
         if offset == 0 && !self.is_empty() && self.reserve_front(room) {
             let at = self.start as usize - room;
@@ -205,7 +206,8 @@ impl Packed {
         &mut self.bytes[at..at + room]
     }
 
-    /// Removes `count` elements from `offset` of the data on; leaves the room.
+    /// Removes `count` elements starting at byte `offset` of the data, without shrinking the
+    /// allocation.
     fn remove_at(&mut self, offset: usize, count: usize) {
         let data = &self.data()[offset..];
         let mut elements = Iter::new(data, count, 0);
@@ -275,7 +277,7 @@ impl Packed {
         true
     }
 
-    /// Gives memory back when most of it is room.
+    /// Shrinks the allocation if more than half of it is unused.
     fn fit(&mut self) {
         let length = self.data().len();
         if self.bytes.capacity() > SMALL_BYTES && length < self.bytes.capacity() / 2 {
@@ -290,7 +292,8 @@ impl Packed {
 pub(in crate::value) struct Iter<'a> {
     bytes: &'a [u8],
     left: usize,
-    /// The length of all elements, if they are stored without it; else 0.
+    /// The common length of the elements if they are stored without length prefixes, and otherwise
+    /// 0.
     width: usize,
 }
 
@@ -300,7 +303,7 @@ impl<'a> Iter<'a> {
         Self { bytes, left, width }
     }
 
-    /// The length of the element that `bytes` begin with, and how many of them say it.
+    /// The length of the next element in `bytes`, and the size of its length prefix.
     #[inline]
     fn length<'b>(&self, bytes: impl Iterator<Item = &'b u8>) -> (usize, usize) {
         if self.width > 0 {
@@ -374,8 +377,9 @@ fn read_length<'a>(bytes: impl Iterator<Item = &'a u8>) -> (usize, usize) {
     (length, used)
 }
 
-/// What `element` takes in Redis's listpack, bytes (<https://github.com/antirez/listpack/blob/master/listpack.md>):
-/// integers in as few bytes as they need, other strings with their length, and the size of all that once more.
+/// The size of `element` in a Redis listpack
+/// (<https://github.com/antirez/listpack/blob/master/listpack.md>): a minimal integer or a
+/// length-prefixed string, plus the trailing length.
 pub(in crate::value) fn listpack_entry_bytes(element: &[u8]) -> u64 {
     let content = match parse_i64(element) {
         Some(0..=127) => 1,
@@ -442,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_keeps_its_size() {
+    fn alternating_pushes_and_pops_do_not_grow_the_allocation() {
         let mut queue = packed(&[b"first", b"second"]);
         for _ in 0..10_000 {
             queue.push_back(b"something");
@@ -457,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn small_pieces_have_little_spare_capacity() {
+    fn small_list_nodes_have_little_spare_capacity() {
         let mut ten = Packed::default();
         (0..10).for_each(|_| ten.push_back(b"0123456789"));
         assert_eq!(ten.heap_bytes(), 128);
@@ -469,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn listpack_sizes_are_those_of_the_format() {
+    fn computed_entry_sizes_match_the_listpack_format() {
         for (element, bytes) in [
             (&b""[..], 2),
             (b"0", 2),

@@ -126,7 +126,7 @@ fn apply_both(step: Step, list: &mut List, model: &mut VecDeque<Bytes>, limits: 
     }
 }
 
-/// What must hold after every step.
+/// Checks the list against the model, and checks its internal invariants.
 fn check(list: &List, model: &VecDeque<Bytes>, limits: &EncodingLimits) {
     assert_eq!(list.len(), model.len());
     assert!(list.iter().eq(model.iter().map(Vec::as_slice)));
@@ -187,7 +187,7 @@ fn encodings_change_at_the_limits_of_redis() {
     assert_eq!(list.encoding(), Encoding::Quicklist);
     list.pop(End::Left, 1, &limits);
     assert_eq!(list.encoding(), Encoding::Listpack);
-    // Two pieces stay large, however few elements they have.
+    // A list with two nodes stays a quicklist, however few elements they have.
     let mut list = pushed(20, &limits);
     list.trim(9..11, &limits);
     assert_eq!(list.encoding(), Encoding::Quicklist);

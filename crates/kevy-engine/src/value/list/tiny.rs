@@ -1,6 +1,7 @@
 //! A list of a few short elements, in an allocation of just their size. Every change writes it anew.
 //!
-//! Elements of one length, as ids often are, lie side by side. Others are laid out as in [`packed`](super::packed).
+//! If all elements have the same length, as ids often do, they are stored without length prefixes.
+//! Otherwise the layout is that of [`packed`](super::packed).
 
 use super::End;
 use super::packed::{Iter, write_element};
@@ -8,18 +9,19 @@ use crate::heap::allocated;
 use crate::raw::{ShortBytes, Thin};
 use crate::varint::varint_len;
 
-/// How many elements it holds at most, and how many bytes of them.
+/// The maximum number of elements in a tiny list, and their maximum total size.
 const MOST_ELEMENTS: usize = 16;
 const MOST_BYTES: usize = 896;
 /// The bit of the tag which says that all elements have one length. The bits below it are the number of elements.
 const ONE_LENGTH: u8 = 32;
 
-/// A view of such a list.
+/// A borrowed view of a tiny list.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tiny<'a>(pub(super) ShortBytes<'a>);
 
 impl<'a> Tiny<'a> {
-    /// A list of `elements`, which must be few and short. `None` if [`Thin`] cannot hold their address.
+    /// Packs `elements`, which must be few and short. Returns `None` if the allocation's address
+    /// does not fit in a [`Thin`].
     pub(super) fn of<T>(elements: impl Iterator<Item = &'a [u8]> + Clone) -> Option<Thin<T>> {
         // `width` is the common length of the elements, and becomes 0 as soon as two differ.
         let mut width = elements.clone().next().map_or(0, <[u8]>::len);
@@ -63,7 +65,8 @@ impl<'a> Tiny<'a> {
         Iter::new(self.0.bytes, self.len(), width)
     }
 
-    /// The list with more elements at one end, unless there would be more than it holds or than `most`.
+    /// Copies the list with `elements` pushed at `end`. Returns `None` if that exceeds `most`
+    /// elements or the limits of a tiny list.
     pub(super) fn with<'b, T>(
         self,
         end: End,

@@ -4,15 +4,16 @@
 //! [width: 1 byte: 2, 4 or 8][integer: width bytes, little-endian] ..ascending
 //! ```
 //!
-//! All integers are as wide as the widest one was: a wider one widens all.
+//! All integers have the same width. Adding a wider integer widens them all, and removals never
+//! narrow them.
 
 use super::SmallBytes;
 use alloc::vec::Vec;
 
-/// Bytes of the width.
+/// The size of the header, which stores the integer width.
 const HEAD_BYTES: usize = 1;
 
-/// The integers that some bytes hold.
+/// A borrowed view of an encoded intset.
 #[derive(Clone, Copy)]
 pub(super) struct Ints<'a> {
     width: usize,
@@ -47,7 +48,7 @@ impl<'a> Ints<'a> {
         self.data.len() / self.width
     }
 
-    /// The integer at `index` of their order.
+    /// The integer at `index`, in ascending order.
     #[inline]
     pub(super) fn get(self, index: usize) -> Option<i64> {
         let data = self.data.get(index * self.width..)?;
@@ -58,7 +59,7 @@ impl<'a> Ints<'a> {
         }
     }
 
-    /// Where `number` is, or where it would be.
+    /// Binary search: returns the index of `number`, or else the index at which to insert it.
     pub(super) fn find(self, number: i64) -> Result<usize, usize> {
         let (mut low, mut high) = (0, self.len());
         while low < high {

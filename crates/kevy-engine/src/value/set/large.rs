@@ -22,7 +22,7 @@ pub(super) struct Large {
 }
 
 impl Large {
-    /// An empty set whose hash function `seed` decides.
+    /// Creates an empty set, with `seed` for its hash function.
     pub(super) fn new(seed: u64) -> Self {
         Self {
             table: SegmentedTable::new(seed),
@@ -40,7 +40,7 @@ impl Large {
         allocated(size_of::<Self>()) + self.table.heap_bytes() + self.member_bytes
     }
 
-    /// What the allocations of the members cost.
+    /// The total size of the members' allocations.
     pub(super) fn member_bytes(&self) -> usize {
         self.member_bytes
     }
@@ -87,7 +87,8 @@ impl Large {
         self.capture.is_active()
     }
 
-    /// To be called before a member is added or removed.
+    /// Saves a member's old state for running snapshots and transfers. Must be called before the
+    /// member is added or removed.
     #[inline]
     fn preserve(&mut self, member: &[u8]) {
         for capture in self.capture.all() {

@@ -1,20 +1,21 @@
-//! A member as text, wherever it comes from.
+//! A set member as a byte string, whatever the set's encoding.
 
 use core::ops::Deref;
 
 /// The most characters of a 64-bit integer.
 const MOST_DIGITS: usize = 20;
 
-/// A member of a set: the text that it is, for integers written out here.
+/// A set member that dereferences to its bytes. An intset's member is formatted into an inline
+/// buffer.
 #[derive(Clone, Copy, Debug)]
 pub enum Member<'a> {
     /// A string that the set holds.
     Text(&'a [u8]),
     /// An integer.
     Number {
-        /// Its digits, at the start.
+        /// The decimal text, in the first `length` bytes.
         digits: [u8; MOST_DIGITS],
-        /// How many there are.
+        /// The length of the text.
         length: u8,
     },
 }

@@ -1,28 +1,29 @@
-//! A small set of strings, one behind the other.
+//! A small set of strings, stored consecutively in one allocation.
 //!
 //! ```text
 //! [0][number of strings: 2 bytes, little-endian][length: varint][string] ..in the order of insertion
 //! [1][number of strings: 2 bytes, little-endian][length: varint][string][string] ..while all have one length, as ids often do
 //! ```
 //!
-//! The first byte tells them from [`Ints`](super::ints::Ints), where it is the width. It may also have [`IS_OUTGROWN`].
+//! The first byte distinguishes this from [`Ints`](super::ints::Ints), whose first byte is the
+//! integer width. It may also have [`IS_OUTGROWN`] set.
 
 use super::SmallBytes;
 use crate::varint::{MAX_VARINT_BYTES, push_varint, read_varint, write_varint};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// The first byte of strings that have one length.
+/// A flag in the first byte: all strings have the same length.
 const ONE_LENGTH: u8 = 1;
-/// The bit of the first byte which says that Redis would have made the set a table.
+/// A flag in the first byte: the set has exceeded the listpack limits, so it reports `hashtable`.
 const IS_OUTGROWN: u8 = 0x80;
 /// Bytes before the first string.
 const HEAD_BYTES: usize = 3;
 
-/// The most strings.
+/// The maximum number of strings, limited by the 16-bit count.
 pub(super) const MOST: usize = u16::MAX as usize;
 
-/// The strings that some bytes hold.
+/// A borrowed view of an encoded small set of strings.
 #[derive(Clone, Copy)]
 pub(super) struct Strings<'a> {
     count: u16,
@@ -121,14 +122,14 @@ pub(super) fn is_outgrown(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|kind| kind & IS_OUTGROWN != 0)
 }
 
-/// Marks strings as outgrown, if there are any.
+/// Makes a non-empty set report the `hashtable` encoding.
 pub(super) fn set_outgrown(bytes: &mut [u8]) {
     if let Some(kind) = bytes.first_mut() {
         *kind |= IS_OUTGROWN;
     }
 }
 
-/// The bytes of `strings`, each with its length.
+/// Re-encodes `strings` with a length prefix for each, after a zeroed header.
 fn with_lengths(strings: Strings<'_>) -> Vec<u8> {
     let mut bytes = alloc::vec![0; HEAD_BYTES];
     for string in strings.iter() {

@@ -1,4 +1,4 @@
-//! Results that come member by member, in any order.
+//! Builds a sorted set from members that arrive in any order.
 
 use super::large::{self, Large};
 use super::members::Members;
@@ -8,7 +8,8 @@ use crate::value::{EncodingLimits, stays_compact};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// Members with scores, not ranked yet: ranking them all at the end is cheaper than one by one.
+/// Unsorted members with scores. Sorting them once at the end is cheaper than inserting each in
+/// order.
 #[derive(Debug)]
 pub struct Accumulator {
     members: Members,
@@ -16,7 +17,7 @@ pub struct Accumulator {
 }
 
 impl Accumulator {
-    /// No members; the limits are those of the result.
+    /// Creates an empty accumulator. `limits` determine the result's encoding.
     pub fn new(limits: &EncodingLimits) -> Self {
         Self {
             members: Members::new(limits.hash_seed),
@@ -34,7 +35,7 @@ impl Accumulator {
         self.len() == 0
     }
 
-    /// Adds a member; if it is there already its score becomes what `combine` makes of the old and the new one.
+    /// Adds a member. If it already exists, its score becomes `combine(old, new)`.
     pub fn add(&mut self, member: &[u8], score: f64, combine: impl FnOnce(f64, f64) -> f64) {
         match self.members.find(member) {
             Some(id) => {
@@ -54,7 +55,8 @@ impl Accumulator {
         }
     }
 
-    /// Ranks the members for a reply: the set is large whatever its size, and scores stay as they are (-0 too).
+    /// Sorts the members into a temporary set for a reply. It always uses the large representation,
+    /// which preserves a score of -0.
     pub fn into_large(self) -> SortedSet {
         SortedSet {
             form: Form::Large(Box::new(Large::from_members(self.members))),

@@ -1,4 +1,4 @@
-//! Effects that add members: several of bounded size where there are many.
+//! Emits `ZADD` and `ZREM` effects in batches of bounded size.
 
 use crate::Effects;
 use alloc::vec::Vec;
@@ -47,7 +47,7 @@ fn emit_addition(key: &[u8], elements: &[(&[u8], f64)], effects: &mut Effects) {
             }
             effects.emit(&request);
         }
-        // An empty effect only counts the change.
+        // Effects are not being collected, so skip formatting the scores and only count the change.
         _ => effects.emit(&[]),
     }
 }

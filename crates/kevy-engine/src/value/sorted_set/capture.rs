@@ -1,4 +1,4 @@
-//! The capture of a large sorted set: a walk in the order of its elements.
+//! A copy-on-write scan of a large sorted set, in rank order.
 
 use super::emit_additions;
 use super::score::compare;
@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 /// A member and its score.
 type Element<'a> = (&'a [u8], f64);
 
-/// Follows every change of a sorted set's elements.
+/// Tracks changes to a sorted set while a snapshot or transfer reads it.
 #[derive(Debug)]
 pub(super) struct SortedSetCapture {
     key: Box<[u8]>,
@@ -19,9 +19,10 @@ pub(super) struct SortedSetCapture {
     passed: Option<(Box<[u8]>, f64)>,
     /// The last element when the capture began: the walk ends there.
     last: Option<(Box<[u8]>, f64)>,
-    /// Members ahead of the walk that it is to leave out: they got their score after the capture began.
+    /// Members that the scan has not reached and must skip, because they were added or rescored
+    /// after it began.
     left_out: BTreeSet<Box<[u8]>>,
-    /// What rebuilds the elements that were replaced.
+    /// The effects that rebuild the old versions of changed elements.
     replaced: Effects,
 }
 
@@ -61,7 +62,8 @@ impl SortedSetCapture {
         is_up_to(element, self.passed.as_ref())
     }
 
-    /// Emits those of the next `count` of `elements` that have not changed; says whether that was all.
+    /// Emits the saved old elements, then the unchanged ones among the next `count` of `elements`.
+    /// Returns whether the scan is finished.
     pub(super) fn emit<'a>(
         &mut self,
         elements: impl Iterator<Item = Element<'a>>,

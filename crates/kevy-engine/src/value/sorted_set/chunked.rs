@@ -1,11 +1,11 @@
-//! A vector in pieces: it grows without ever moving more than one piece.
+//! A vector stored in fixed-size chunks, so that growing never copies more than one chunk.
 
 use crate::heap::{grow, shrink};
 use crate::mover::Mover;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
-/// Items of a piece.
+/// The number of items per chunk.
 const PIECE: usize = 1024;
 
 /// A vector that may become long. Indexing beyond its length panics, as with a slice.
@@ -30,7 +30,7 @@ impl<T> Chunked<T> {
         }
     }
 
-    /// Bytes of the pieces.
+    /// The heap usage of the chunks.
     pub(super) fn heap_bytes(&self) -> usize {
         let last = self.pieces.last().map_or(0, Vec::capacity);
         let full = self.pieces.len().saturating_sub(1) * PIECE;

@@ -1,4 +1,4 @@
-//! The large form: a table of members beside their ranking.
+//! A large sorted set: a hash table of members, and a B+ tree that orders them.
 
 use super::capture::SortedSetCapture;
 use super::members::Members;
@@ -21,7 +21,7 @@ pub(super) struct Large {
 }
 
 impl Large {
-    /// An empty one; `seed` decides the hash function.
+    /// Creates an empty sorted set, with `seed` for its hash function.
     pub(super) fn new(seed: u64) -> Self {
         Self {
             members: Members::new(seed),
@@ -30,7 +30,7 @@ impl Large {
         }
     }
 
-    /// Ranks `members`.
+    /// Builds a sorted set by sorting `members`.
     pub(super) fn from_members(members: Members) -> Self {
         let mut large = Self {
             members,
@@ -96,7 +96,7 @@ impl Large {
         Some((self.members.member(element.id), element.score))
     }
 
-    /// The elements of these ranks, which exist.
+    /// Iterates over the elements in `ranks`, which must be in bounds.
     pub(super) fn range(&self, ranks: Range<usize>) -> Elements<'_> {
         Elements {
             members: &self.members,
@@ -104,7 +104,7 @@ impl Large {
         }
     }
 
-    /// Adds a member that is not there.
+    /// Adds a member, which must not exist yet.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) {
         for capture in self.capture.all() {
             capture.preserve(member, None, Some(score));
@@ -143,7 +143,7 @@ impl Large {
         Some(score)
     }
 
-    /// Takes out the elements of these ranks, which exist.
+    /// Removes the elements in `ranks`, which must be in bounds.
     pub(super) fn remove_range(&mut self, ranks: &Range<usize>) {
         let mut ids = Vec::with_capacity(ranks.len());
         while let Some(first) = self.ranking.at(ranks.start)
@@ -158,7 +158,8 @@ impl Large {
         ids.into_iter().for_each(|id| self.forget(id));
     }
 
-    /// To be called before member `id` gets a new score, or is removed.
+    /// Saves the old score of member `id` for running snapshots and transfers. Must be called
+    /// before it is rescored or removed.
     #[inline]
     fn preserve(&mut self, id: u32, new: Option<f64>) {
         for capture in self.capture.all() {
@@ -177,7 +178,8 @@ impl Large {
         self.ranking.remove(1, &order, &mut Vec::new());
     }
 
-    /// Takes out a member that is not in the ranking any more. The member with the highest id gets the free one.
+    /// Removes a member from the hash table, after it has left the ranking tree. The member with
+    /// the highest id takes over the freed id.
     fn forget(&mut self, id: u32) {
         self.preserve(id, None);
         let last = self.members.len() as u32 - 1;
@@ -215,7 +217,7 @@ impl Capturable for Large {
     }
 }
 
-/// How an element compares with that of member `id`.
+/// Returns a function that compares an element with member `id`, by score and then by name.
 fn order(members: &Members, id: u32) -> impl Fn(Element) -> Ordering {
     let (member, score) = (members.member(id), members.score(id));
     move |e| {
@@ -239,7 +241,7 @@ pub(super) fn ordered(members: &Members) -> Vec<Element> {
     elements
 }
 
-/// A walk over neighbouring elements, from both ends.
+/// A double-ended iterator over a range of ranks.
 #[derive(Clone, Debug)]
 pub(super) struct Elements<'a> {
     members: &'a Members,

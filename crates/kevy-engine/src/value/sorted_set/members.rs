@@ -1,16 +1,17 @@
 //! The members of a large sorted set and their scores: a table that finds a member in constant time.
 //!
-//! Members lie densely in slots; a member's slot number is its *id*, which the ranking uses. Slots are chained into
-//! buckets by *linear hashing*: with each member more one more bucket splits, with each member less one joins its
-//! neighbour again. So no insertion or removal moves more than one chain.
+//! Members are stored densely in slots. A member's slot number is its *id*, which the ranking tree
+//! uses. Slots are chained into buckets by *linear hashing*: buckets split one at a time as members
+//! are added, and merge again as they are removed. So no insertion or removal rehashes the whole
+//! table.
 //!
 //! ```text
 //! n buckets, 2^level <= n < 2^(level+1); r = the hash with its bits reversed
 //! bucket of a hash = r mod 2^(level+1) if that is below n, else r mod 2^level
 //! ```
 //!
-//! Because the bits are reversed, each bucket holds one interval of hashes: a scan walks the hashes in order, and meets a
-//! member that stays at least once, however buckets split and join meanwhile.
+//! Because the bits are reversed, each bucket holds one interval of hashes. A scan proceeds in hash
+//! order, so it returns every member that exists throughout, however buckets split and merge.
 
 use super::chunked::Chunked;
 use crate::mover::Mover;
@@ -20,7 +21,8 @@ use foldhash::quality::FixedState;
 
 /// Ends a chain.
 const NONE: u32 = u32::MAX;
-/// A scan step looks into at most this many buckets for each element wanted: a bound where most are empty.
+/// A scan step visits at most this many buckets per requested element, which bounds its work when
+/// most buckets are empty.
 const BUCKETS_PER_ELEMENT: usize = 10;
 
 /// One member, in 28 bytes.
@@ -50,7 +52,7 @@ pub(super) struct Members {
 }
 
 impl Members {
-    /// No members; `seed` decides the hash function.
+    /// Creates an empty table, with `seed` for its hash function.
     pub(super) fn new(seed: u64) -> Self {
         let mut buckets = Chunked::default();
         buckets.push(NONE);
@@ -72,7 +74,7 @@ impl Members {
         self.slots.heap_bytes() + self.buckets.heap_bytes() + self.member_bytes
     }
 
-    /// What the allocations of the members cost.
+    /// The total size of the members' allocations.
     pub(super) fn member_bytes(&self) -> usize {
         self.member_bytes
     }
@@ -97,19 +99,19 @@ impl Members {
         None
     }
 
-    /// The member with this id, which exists.
+    /// The member with this id, which must exist.
     #[inline]
     pub(super) fn member(&self, id: u32) -> &[u8] {
         &self.slots[id as usize].member
     }
 
-    /// The score of the member with this id, which exists.
+    /// The score of the member with this id, which must exist.
     #[inline]
     pub(super) fn score(&self, id: u32) -> f64 {
         self.slots[id as usize].score.0
     }
 
-    /// Changes the score of the member with this id, which exists.
+    /// Changes the score of the member with this id, which must exist.
     pub(super) fn set_score(&mut self, id: u32, score: f64) {
         self.slots[id as usize].score = Score(score);
     }
@@ -119,7 +121,8 @@ impl Members {
         self.slots.iter().map(|slot| (&*slot.member, slot.score.0))
     }
 
-    /// Adds a member that is not there; gives its id: the number of members before.
+    /// Adds a member, which must not exist yet. Returns its id, which equals the previous number of
+    /// members.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> u32 {
         let hash = self.hash(member);
         let (id, bucket) = (self.slots.len() as u32, self.bucket_of(hash));
@@ -158,8 +161,8 @@ impl Members {
         (id != last).then_some(last)
     }
 
-    /// One step of a scan: gives about `count` members whose hashes are at least `from` to `visit`, in chains of equal
-    /// interval. Returns where to go on; `None` at the end.
+    /// Calls `visit` for about `count` members whose hashes are at least `from`, a whole bucket at
+    /// a time. Returns the next cursor, or `None` at the end.
     pub(super) fn scan<'a>(
         &'a self,
         from: u32,
@@ -212,7 +215,7 @@ impl Members {
         u32::try_from((u64::from(hash) / length + 1) * length).ok()
     }
 
-    /// Adds a bucket: the members that belong there leave its sibling.
+    /// Adds a bucket, and moves into it the members of its sibling that now hash to it.
     fn split_bucket(&mut self) {
         let new = self.buckets.len();
         let sibling = new - (1 << new.ilog2());
@@ -303,7 +306,7 @@ mod tests {
         assert!(longest.max().unwrap() < 12);
     }
 
-    /// Scans while `change` happens between steps; gives every name that was met.
+    /// Runs a full scan, calling `change` between steps. Returns all members seen.
     fn scan_all(members: &mut Members, mut change: impl FnMut(&mut Members)) -> BTreeSet<Vec<u8>> {
         let mut met = BTreeSet::new();
         let mut next = Some(0);

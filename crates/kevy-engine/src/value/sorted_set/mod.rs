@@ -54,12 +54,12 @@ impl Default for Form {
 pub struct Cursor(u32);
 
 impl Cursor {
-    /// Reads a cursor as clients hold it; one that was never given out is at the end.
+    /// Decodes a client's cursor. Returns `None`, which ends the scan, if it is out of range.
     pub fn from_external(external: u64) -> Option<Self> {
         u32::try_from(external).ok().map(Self)
     }
 
-    /// The cursor as clients hold it: 0 for the start.
+    /// The cursor number that clients see; 0 is the start.
     pub fn external(self) -> u64 {
         u64::from(self.0)
     }
@@ -208,7 +208,7 @@ impl SortedSet {
         })
     }
 
-    /// The one allocation of a small value.
+    /// The encoded bytes of a small sorted set, or `None` for a large one.
     pub(crate) fn packed_bytes(&self) -> Option<&[u8]> {
         let Form::Packed(packed) = &self.form else {
             return None;
@@ -260,8 +260,9 @@ impl SortedSet {
         }
     }
 
-    /// One step of a scan: gives about `count` elements to `visit` and returns where to go on; `None` at the end. An
-    /// element that is there from the first step to the last is met at least once. A small set is met as a whole.
+    /// Calls `visit` for about `count` elements, and returns the next cursor (`None` at the end).
+    /// An element that exists throughout the scan is visited at least once. A small set is visited
+    /// in one step.
     pub fn scan<'a>(
         &'a self,
         from: Cursor,
@@ -288,18 +289,18 @@ fn enlarged(packed: &Packed, limits: &EncodingLimits) -> Large {
     large
 }
 
-/// Whether a score is another than before: -0 and 0 are the same, as in Redis.
+/// Whether two scores differ. As in Redis, -0 equals 0.
 pub fn is_change(old: f64, new: f64) -> bool {
     score::compare(old, new).is_ne()
 }
 
-/// The score to write for `new`, if it is a change.
+/// The normalized score to store, or `None` if it equals the old score.
 fn to_store(old: Option<f64>, new: f64) -> Option<f64> {
     let is_new = old.is_none_or(|old| is_change(old, new));
     is_new.then_some(score::stored(new))
 }
 
-/// A walk over neighbouring elements.
+/// An iterator over a range of ranks.
 #[derive(Clone, Debug)]
 pub struct Elements<'a>(Walk<'a>);
 

@@ -10,10 +10,12 @@
 //! element ...        each: [packed score, if there is no column] [length: varint, if they differ] member
 //! ```
 //!
-//! Scores of neighbours are often close to each other and members are often names of one length: then an element takes little
-//! beside its member. Ten members of 12 bytes with scores from 0 to 9 take 128 bytes.
+//! Scores are often close together, and members often have the same length. An element then needs
+//! little more than its member's bytes: ten members of 12 bytes with scores from 0 to 9 take 128
+//! bytes.
 //!
-//! A change writes everything anew, into an allocation of just the right size; Redis's limits keep that short.
+//! Every change re-encodes the set into an allocation of the exact size. Redis's listpack limits
+//! keep that cheap.
 
 use super::score::{self, PackedScore, compare};
 use crate::mover::Mover;
@@ -22,13 +24,13 @@ use crate::varint::{push_varint, read_varint, varint_len};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Bits of the head that name the [`Column`].
+/// The header bits that select the score encoding ([`Column`]).
 const COLUMN_MASK: u8 = 7;
-/// The bit of the head that says that all members have one length.
+/// Header flag: all members have the same length.
 const EQUAL_LENGTHS: u8 = 8;
-/// The bit of the head that says that there is a base; else it is 0.
+/// Header flag: a base score is stored. Otherwise the base is 0.
 const HAS_BASE: u8 = 16;
-/// The bit of the head that says that the set has outgrown Redis's compact encoding.
+/// Header flag: the set has exceeded the listpack limits, so it reports `skiplist`.
 const IS_OUTGROWN: u8 = 32;
 
 /// A small sorted set: no bytes at all if it is empty.
@@ -40,7 +42,7 @@ pub(super) struct Packed(CompactBytes<14>);
 enum Column {
     /// All scores equal the base.
     Same,
-    /// Four bits each, the lower half of a byte first.
+    /// Each score's offset from the base takes four bits, low nibble first.
     Nibbles,
     /// Each score's offset from the base takes this many bytes (1, 2 or 4), little endian.
     Bytes(u8),
@@ -82,7 +84,7 @@ impl Column {
         }
     }
 
-    /// Its bytes for `count` elements.
+    /// The size of the score column for `count` elements.
     fn len_bytes(self, count: usize) -> usize {
         match self {
             Self::Same | Self::Each => 0,
@@ -169,7 +171,7 @@ impl Packed {
         self.0.first().is_some_and(|head| head & IS_OUTGROWN != 0)
     }
 
-    /// Marks it as outgrown if `is_outgrown`, unless it is empty.
+    /// If `is_outgrown`, makes a non-empty set report the `skiplist` encoding.
     pub(super) fn outgrown_if(mut self, is_outgrown: bool) -> Self {
         if let Some(head) = self.0.first_mut().filter(|_| is_outgrown) {
             *head |= IS_OUTGROWN;
@@ -290,7 +292,7 @@ impl Plan {
     }
 }
 
-/// The column that takes the fewest bytes.
+/// Chooses the score encoding that takes the fewest bytes.
 fn column(elements: &[(&[u8], f64)], base: f64) -> Column {
     let mut widest = 0;
     for (_, score) in elements {
@@ -309,7 +311,7 @@ fn column(elements: &[(&[u8], f64)], base: f64) -> Column {
     column
 }
 
-/// What the scores take, each packed by itself.
+/// The total size of the scores if each is packed separately.
 fn packed_bytes(elements: &[(&[u8], f64)]) -> usize {
     let lengths = elements
         .iter()
@@ -326,7 +328,7 @@ pub(super) struct Elements<'a> {
     base: f64,
     column: &'a [u8],
     length: Option<usize>,
-    /// From the next element on.
+    /// The encoded elements that have not been read yet.
     rest: &'a [u8],
 }
 

@@ -1,12 +1,13 @@
-//! The order of a large sorted set: a B+ tree of `(score, id)` whose nodes count what is below them.
+//! The order of a large sorted set: a B+ tree of `(score, id)` that stores subtree sizes for rank
+//! queries.
 //!
 //! ```text
 //! inner: [first element, count, child] ...     up to 32 children
 //! leaf:  scores ..., ids ...                   up to 63 elements
 //! ```
 //!
-//! The tree does not know members: who searches brings a function that says how an element lies to the one sought. A run
-//! of elements that are removed together goes leaf by leaf.
+//! The tree stores no member names, so callers pass a function that compares an element with the
+//! target. A range of elements is removed one leaf at a time.
 
 mod inner;
 mod leaf;
@@ -57,16 +58,15 @@ struct Inner {
 
 #[derive(Clone, Debug)]
 struct Child {
-    /// Score and id of the first element below.
+    /// The score and id of the subtree's first element.
     score: f64,
     id: u32,
-    /// Number of elements below.
+    /// The number of elements in the subtree.
     count: u32,
     node: Node,
 }
 
 impl Ranking {
-    /// No elements.
     pub(super) fn new() -> Self {
         Self {
             root: Node::Leaf(Leaf::new()),
@@ -74,7 +74,7 @@ impl Ranking {
         }
     }
 
-    /// Bytes on the heap; inner nodes are reckoned with two in 32 of what the leaves take.
+    /// The estimated heap usage. Inner nodes are counted as two child slots per leaf.
     pub(super) fn heap_bytes(&self) -> usize {
         self.leaves * (allocated(size_of::<Leaf>()) + 2 * size_of::<Child>())
     }
@@ -112,7 +112,7 @@ impl Ranking {
         self.leaves = self.leaves.max(1);
     }
 
-    /// Gives the element that is equal by `order` another id.
+    /// Sets the id of the element for which `order` returns `Equal`.
     pub(super) fn rename(&mut self, id: u32, order: &impl Fn(Element) -> Ordering) {
         let mut node = &mut self.root;
         loop {
@@ -163,7 +163,7 @@ impl Ranking {
         (at < leaf.len).then(|| leaf.element(at))
     }
 
-    /// The elements of these ranks, which exist, in order; from both ends.
+    /// A double-ended iterator over the elements in `ranks`, which must be in bounds.
     pub(super) fn range(&self, ranks: Range<usize>) -> Elements<'_> {
         Elements {
             ranking: self,
@@ -173,7 +173,7 @@ impl Ranking {
         }
     }
 
-    /// Replaces everything by elements that are in order.
+    /// Replaces the contents with `elements`, which must be sorted.
     pub(super) fn fill(&mut self, elements: impl Iterator<Item = Element>) {
         *self = Self::new();
         for element in elements {
@@ -200,7 +200,7 @@ impl Ranking {
     }
 }
 
-/// A walk over neighbouring elements.
+/// An iterator over a range of ranks.
 #[derive(Clone, Debug)]
 pub(super) struct Elements<'a> {
     ranking: &'a Ranking,
@@ -270,7 +270,7 @@ impl Node {
         }
     }
 
-    /// Elements of a leaf, children of an inner node.
+    /// The number of elements in a leaf, or of children in an inner node.
     fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.len,
@@ -292,7 +292,7 @@ impl Node {
         }
     }
 
-    /// Number of elements below.
+    /// The number of elements in the subtree.
     fn count(&self) -> u32 {
         match self {
             Self::Leaf(leaf) => leaf.len as u32,
@@ -300,7 +300,7 @@ impl Node {
         }
     }
 
-    /// Adds an element; if the node had to split, gives the new right part.
+    /// Adds an element. If the node splits, returns the new right sibling.
     fn insert(
         &mut self,
         element: Element,
@@ -355,7 +355,7 @@ impl Node {
         }
     }
 
-    /// Moves everything of `right`, a node of the same kind for which there is room, to the end of this one.
+    /// Appends the contents of `right`, which must be a node of the same kind and must fit.
     fn append(&mut self, right: Self) {
         match (self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => left.append(&right),
@@ -421,7 +421,7 @@ mod tests {
         ranking.range(0..count).map(|e| e.id).collect()
     }
 
-    /// Checks counts, first elements and sizes of everything below; gives the number of leaves.
+    /// Checks a subtree's counts, first elements and node sizes. Returns its number of leaves.
     fn check(node: &Node, is_root: bool) -> usize {
         match node {
             Node::Leaf(leaf) => {
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_in_order_fill_their_leaves() {
+    fn ascending_insertions_fill_every_leaf() {
         let mut ranking = Ranking::new();
         ranking.fill((0..100_000).map(element));
         check_all(&ranking);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_in_other_orders_fill_three_quarters_of_their_leaves() {
+    fn scattered_and_descending_insertions_fill_leaves_to_three_quarters() {
         const COUNT: u32 = 5000;
         for step in [7919, 1237, COUNT - 1] {
             let mut ranking = Ranking::new();

@@ -12,11 +12,12 @@ use core::cmp::Ordering;
 
 /// A non-negative integer below this is stored as just its tag byte.
 const SMALL_BELOW: u8 = 192;
-/// The tag before a whole double.
+/// The tag that precedes a full 8-byte double.
 const WHOLE: u8 = 255;
-/// Ten to the powers that the tag can name.
+/// The decimal divisors that a tag can select.
 const SCALES: [f64; 4] = [1.0, 10.0, 100.0, 1000.0];
-/// The most bytes of a scaled integer: seven, of which a double gives 53 bits.
+/// The maximum size of a scaled integer. Seven bytes hold the 53 bits that a double represents
+/// exactly.
 const MAX_INTEGER_BYTES: usize = 7;
 /// Integers up to this are exact in a double.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
@@ -26,8 +27,8 @@ pub(super) fn compare(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b).unwrap_or(Ordering::Equal)
 }
 
-/// A score as it is stored: 0 for -0, as in Redis's compact form. Redis's large form keeps -0; kevy's does not, because
-/// then the same elements would not be the same in a replica that adds them in another order.
+/// Normalizes -0 to 0, as Redis's listpack encoding does. Redis's skiplist keeps -0, but kevy never
+/// does: a replica that adds the elements in another order could otherwise store a different score.
 pub(super) fn stored(score: f64) -> f64 {
     // Zero plus -0 is 0; every other number stays.
     score + 0.0

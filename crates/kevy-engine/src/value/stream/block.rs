@@ -8,8 +8,9 @@
 //! flags   = 1: deleted, 2: has the block's fields
 //! ```
 //!
-//! All of it are listpack elements, as in a node of a Redis stream; Redis keeps the two counts in there as well. A
-//! deleted entry stays where it is until the whole block goes: what is behind it does not move.
+//! Every item is a listpack element, as in a node of a Redis stream, which also stores the live and
+//! deleted counts there. A deleted entry is only flagged until the whole block is removed, so later
+//! entries never move.
 
 use super::StreamId;
 use crate::heap::{allocated, grow};
@@ -33,7 +34,8 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    /// A block without entries whose fields are those of `pairs`: names and values in turn.
+    /// Creates an empty block whose shared field names are those of `pairs`, which alternates names
+    /// and values.
     pub(super) fn new(pairs: Args<'_>) -> Self {
         let mut bytes = Vec::new();
         element::push_integer(&mut bytes, (pairs.len() / 2) as i64);
@@ -83,13 +85,15 @@ impl Block {
         whole.then_some(block)
     }
 
-    /// Whether there are entries, all at or after `base` and each after the one before.
+    /// Whether the block is non-empty and its ids are strictly ascending, starting at or after
+    /// `base`.
     fn is_ascending(&self, base: StreamId) -> bool {
         let ids = self.walk(base).map(|entry| entry.id);
         ids.clone().next().is_some_and(|first| first >= base) && ids.is_sorted_by(|a, b| a < b)
     }
 
-    /// The elements of a node of a Redis stream without the two counts at its start, and these: live and deleted entries.
+    /// The contents of the equivalent Redis stream node: the live count, the deleted count, and the
+    /// remaining listpack elements.
     pub(crate) fn node(&self) -> (u32, u32, &[u8]) {
         (self.live, self.deleted, &self.bytes)
     }
@@ -104,13 +108,14 @@ impl Block {
         self.live as usize + self.deleted as usize
     }
 
-    /// Bytes that Redis would count.
+    /// The size of the equivalent Redis listpack.
     pub(super) fn listpack_bytes(&self) -> usize {
         let counts = [self.live, self.deleted].map(|n| element::integer_bytes(i64::from(n)));
         FRAME_BYTES + counts[0] + counts[1] + self.bytes.len()
     }
 
-    /// What its allocation costs. That is never a size class larger than its length needs.
+    /// The size of the block's allocation, which is always the smallest size class that fits its
+    /// length.
     pub(super) fn heap_bytes(&self) -> usize {
         allocated(self.bytes.len())
     }
@@ -129,7 +134,7 @@ impl Block {
         };
         let (ms, seq) = (id.ms.wrapping_sub(base.ms), id.seq.wrapping_sub(base.seq));
         let head = [flags, ms as i64, seq as i64, (pairs.len() / 2) as i64];
-        // An entry with the block's fields has neither their number nor their names.
+        // An entry with the block's shared field names omits the field count and the names.
         let head = &head[..head.len() - usize::from(same)];
         let strings = || {
             pairs
@@ -176,7 +181,7 @@ impl Block {
         }
     }
 
-    /// Marks the entry at `entry.place` as deleted.
+    /// Marks the entry at byte offset `place` as deleted.
     pub(super) fn delete(&mut self, place: usize) {
         // The flags are a small integer that the listpack stores in one byte, so they can be changed in place.
         if let Some(flags) = self.bytes.get_mut(place) {
@@ -251,7 +256,8 @@ fn copy_count<'a>(out: &mut Vec<u8>, node: &mut impl Iterator<Item = Element<'a>
     copy_integer(out, node).filter(|&count| (0..=i64::from(u32::MAX)).contains(&count))
 }
 
-/// Copies an entry of a node with the given number of fields of its own; gives its flags.
+/// Validates and copies one entry of a stream node that has `fields` shared field names. Returns
+/// the entry's flags.
 fn copy_entry<'a>(
     out: &mut Vec<u8>,
     node: &mut impl Iterator<Item = Element<'a>>,
@@ -281,7 +287,7 @@ pub struct Entry<'a> {
     pub(super) place: usize,
     count: usize,
     bytes: &'a [u8],
-    /// Where the names begin, if they are the block's.
+    /// The offset of the block's shared field names, if the entry uses them.
     fields_at: Option<usize>,
     /// Where the values, or names and values, begin.
     values_at: usize,
@@ -298,7 +304,7 @@ impl<'a> Entry<'a> {
         self.count == 0
     }
 
-    /// Names and values in turn.
+    /// Iterates over the field names and values, alternating.
     pub fn elements(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
         let (bytes, mut fields_at, mut values_at) = (self.bytes, self.fields_at, self.values_at);
         (0..2 * self.count).map_while(move |index| {

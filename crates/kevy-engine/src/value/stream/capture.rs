@@ -1,4 +1,5 @@
-//! The capture of a stream: its blocks as they were, in order, between two walks over its pending entries.
+//! Copy-on-write serialization of a stream. It emits the pending entries that were deleted from the
+//! stream, then the original blocks in order, then the other pending entries.
 
 use super::block::Block;
 use super::pending_capture::PendingCapture;
@@ -12,10 +13,11 @@ use alloc::collections::BTreeMap;
 use core::ops::Bound::{self, Excluded, Included, Unbounded};
 use core::ops::RangeBounds;
 
-/// Follows every change of a stream's blocks, which are known by their first id.
+/// Tracks changes to a stream's blocks, identified by their first ids, while a snapshot or transfer
+/// reads the stream.
 #[derive(Debug)]
 pub(super) struct StreamCapture {
-    /// The blocks that are not written.
+    /// The id range of the blocks that have not been emitted yet.
     left: (Bound<StreamId>, Bound<StreamId>),
     /// The original contents of unwritten blocks that were changed or removed. `None` marks a block created after the
     /// capture began.
@@ -24,7 +26,7 @@ pub(super) struct StreamCapture {
     stage: Stage,
 }
 
-/// What is being written.
+/// The part of the stream that is being emitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     PendingButGone,
@@ -35,7 +37,8 @@ enum Stage {
 impl CaptureState for StreamCapture {}
 
 impl StreamCapture {
-    /// The block at `base` is about to be added, changed or removed. `block` gives what is there, if it is needed.
+    /// Saves the block at `base` before it is added, changed or removed. `block` is called for its
+    /// current contents only if they are still needed.
     #[cold]
     pub(super) fn preserve(&mut self, base: StreamId, block: impl FnOnce() -> Option<Block>) {
         if self.left.contains(&base) {
@@ -43,7 +46,7 @@ impl StreamCapture {
         }
     }
 
-    /// Visits about `bytes` more of the blocks; says whether that was all.
+    /// Visits about `bytes` more of the original blocks. Returns whether all have been visited.
     fn visit_blocks(
         &mut self,
         blocks: &SortedMap<StreamId, Block>,
@@ -67,7 +70,8 @@ impl StreamCapture {
     }
 }
 
-/// Whether there was an entry `id` when the capture began. No block is written yet, so all that have changed are `saved`.
+/// Whether entry `id` existed when serialization began. Valid only before any block is emitted,
+/// while `saved` still holds every changed block.
 fn existed(
     id: StreamId,
     blocks: &SortedMap<StreamId, Block>,
@@ -90,7 +94,8 @@ fn existed(
 }
 
 impl Stream {
-    /// In the place of [`Capturable::emit_piece`]: visits about `bytes` more of the blocks that the stream had.
+    /// Like [`Capturable::emit_piece`], but passes the original blocks to `visit` instead of
+    /// emitting effects. RDB dumps use this.
     pub(crate) fn visit_captured(
         &mut self,
         reader: &Reader,
@@ -129,7 +134,7 @@ impl Capturable for Stream {
         effects: &mut Effects,
     ) -> Option<Piece> {
         let (capture, blocks) = (self.entries.capture.get(reader)?, &self.entries.blocks);
-        // A pending entry costs a search and a long request.
+        // A pending entry counts double, because it costs a lookup and a long `XCLAIM`.
         let (of, count) = (
             (&self.groups, reader.key()),
             bytes.div_ceil(2 * LEAST_ELEMENT_BYTES),

@@ -1,4 +1,4 @@
-//! The entries of a stream, in blocks, and what a stream remembers of those that are gone.
+//! A stream's entries, stored in blocks, and the ids and counters that outlive deleted entries.
 
 use super::StreamId;
 use super::block::{Block, Entry};
@@ -11,7 +11,8 @@ use crate::value::capture::Capture;
 use alloc::vec::Vec;
 use kevy_proto::resp::Args;
 
-/// No block becomes larger than this, whatever the limits say (as in Redis): its places fit in 32 bits.
+/// The hard limit on a block's size regardless of settings, as in Redis. It keeps offsets within 32
+/// bits.
 const LARGEST_BLOCK_BYTES: usize = 1 << 30;
 
 /// The entries of a stream.
@@ -25,7 +26,7 @@ pub struct Entries {
     pub(super) last_id: StreamId,
     pub(super) max_deleted_id: StreamId,
     pub(super) added: i64,
-    /// Nodes of Redis's radix tree besides its root.
+    /// The number of non-root nodes that Redis's radix tree would have, for `XINFO STREAM`.
     nodes_below_root: usize,
     block_bytes: usize,
     pub(super) capture: Capture<StreamCapture>,
@@ -45,15 +46,15 @@ pub enum Keep {
 pub struct Trim {
     /// Which entries stay.
     pub keep: Keep,
-    /// Whether only whole blocks go, so that more than wanted may stay.
+    /// `~`: only whole blocks are removed, so more entries than requested may remain.
     pub approximately: bool,
-    /// The most entries that go at once; 0: no limit.
+    /// The maximum number of entries to remove, or 0 for no limit.
     pub limit: u64,
 }
 
 impl Entries {
-    /// Entries from blocks in the order of their first ids, which must ascend from block to block. `added` and the ids are
-    /// as the getters say. `None` if they contradict each other.
+    /// Builds the entries from blocks in ascending id order, and from the stream's counters.
+    /// `added` defaults to the length. Returns `None` if they are inconsistent.
     pub(crate) fn from_blocks(
         blocks: Vec<(StreamId, Block)>,
         last_id: StreamId,
@@ -108,7 +109,7 @@ impl Entries {
         self.last_id
     }
 
-    /// The highest id among the entries removed one by one.
+    /// The highest id deleted explicitly, as by `XDEL`. Trimming does not change it.
     pub fn max_deleted_id(&self) -> StreamId {
         self.max_deleted_id
     }
@@ -179,7 +180,8 @@ impl Entries {
         }
     }
 
-    /// To be called before the block at `base` is added or changed.
+    /// Saves the block at `base` for running snapshots and transfers. Must be called before the
+    /// block is added or changed.
     fn preserve(&mut self, base: StreamId) {
         for capture in self.capture.all() {
             capture.preserve(base, || self.blocks.get(&base).cloned());
@@ -279,7 +281,7 @@ impl Entries {
         ids
     }
 
-    /// Removes old entries of the block at `base`, which keeps some.
+    /// Partially trims the block at `base`, by marking its oldest entries as deleted.
     fn trim_block(&mut self, base: StreamId, keep: Keep) {
         self.preserve(base);
         let Some(block) = self.blocks.get_mut(&base) else {
@@ -373,7 +375,7 @@ impl Entries {
         self.blocks.range(self.block_before(start).min(end)..=end)
     }
 
-    /// Where the block begins that holds `id`, if it is there.
+    /// The first id of the block that would contain `id`, or `id` itself if it precedes all blocks.
     fn block_before(&self, id: StreamId) -> StreamId {
         let before = self.blocks.range(..=id).next_back();
         before.map_or(id, |(base, _)| *base)

@@ -1,4 +1,4 @@
-//! Consumer groups: who got which entries and has not acknowledged them.
+//! Consumer groups, with their consumers and pending entries.
 
 use super::{Entries, Name, StreamId};
 use crate::heap::{allocated_for, grow, shrink};
@@ -12,7 +12,8 @@ use alloc::vec::Vec;
 pub struct Group {
     /// The highest id delivered.
     pub last_id: StreamId,
-    /// How many entries the group has read, counted from the first one ever; `None` if nobody knows.
+    /// How many entries the group has read, counted from the first entry ever added, or `None` if
+    /// unknown.
     pub entries_read: Option<i64>,
     /// Entries delivered and not acknowledged. Invariant: each is pending for exactly the consumer it names.
     pending: SortedMap<StreamId, Pending>,
@@ -23,10 +24,11 @@ pub struct Group {
     numbers: SortedMap<Name, ConsumerNumber>,
     /// The sum of the consumers' [`Consumer::heap_bytes`].
     consumer_bytes: usize,
-    /// The pending entries by the time of delivery, without those that a claim has found deleted. Few groups are read with
-    /// `CLAIM`, so the first such read builds it.
+    /// An index of the pending entries by delivery time, except those found to be deleted from the
+    /// stream. Few groups use `XREADGROUP .. CLAIM`, so the first such read builds it.
     by_time: Option<Box<SortedMap<(i64, StreamId), ()>>>,
-    /// Set during a change of a stream that is captured: what was pending under each id that has changed, in order.
+    /// The previous state of each pending id that the current change touches, in order. Set only
+    /// while a snapshot or transfer reads the stream.
     pub(super) replaced: Option<Box<Replaced>>,
 }
 
@@ -44,7 +46,7 @@ pub struct Pending {
     pub deliveries: i64,
 }
 
-/// A consumer in its group, as long as it is not removed.
+/// A consumer's index within its group. It is valid until the consumer is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerNumber(pub(super) u32);
 
@@ -52,11 +54,11 @@ pub struct ConsumerNumber(pub(super) u32);
 #[derive(Clone, Debug)]
 pub struct Consumer {
     name: Name,
-    /// When the consumer last asked for something, in Unix milliseconds.
+    /// When the consumer last attempted a read or claim, in Unix milliseconds.
     pub seen_ms: i64,
     /// When the consumer was last given an entry, in Unix milliseconds, if ever.
     pub active_ms: Option<i64>,
-    /// `None` until it is first given an entry.
+    /// The consumer's pending ids, allocated at the first delivery.
     pending: Option<Box<Ids>>,
 }
 
@@ -74,7 +76,7 @@ impl Consumer {
             .map(|(id, ())| *id)
     }
 
-    /// The name counts twice, since the group also has it as a key.
+    /// The consumer's heap usage. Its name counts twice, since the group's name index holds a copy.
     fn heap_bytes(&self) -> usize {
         let ids = self
             .pending
@@ -90,7 +92,7 @@ impl Consumer {
 }
 
 impl Group {
-    /// A group without consumers that has been given everything up to `last_id`.
+    /// Creates a group without consumers, whose last delivered id is `last_id`.
     pub fn new(last_id: StreamId, entries_read: Option<i64>) -> Self {
         Self {
             last_id,
@@ -141,14 +143,14 @@ impl Group {
         (number, true)
     }
 
-    /// Says when a consumer was last seen and last given an entry, if there is one of that name.
+    /// Sets the seen and active times of the consumer `name`, if it exists.
     pub(crate) fn set_times(&mut self, name: &[u8], seen_ms: i64, active_ms: Option<i64>) {
         if let Some(consumer) = self.find(name).and_then(|number| self.slot(number)) {
             (consumer.seen_ms, consumer.active_ms) = (seen_ms, active_ms);
         }
     }
 
-    /// Notes that a consumer is given an entry now.
+    /// Updates a consumer's active time when it receives an entry.
     pub fn note_active(&mut self, consumer: ConsumerNumber, now_ms: i64) {
         if let Some(consumer) = self.slot(consumer) {
             consumer.active_ms = Some(now_ms);
@@ -170,7 +172,8 @@ impl Group {
         ConsumerNumber(number as u32)
     }
 
-    /// Removes a consumer and all that is pending for it; says how much that was.
+    /// Removes a consumer and its pending entries. Returns their number, or `None` if there is no
+    /// such consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let number = self.numbers.remove(name)?;
         let consumer = self.consumers.get_mut(number.0 as usize)?.take()?;
@@ -191,12 +194,12 @@ impl Group {
         self.pending.len()
     }
 
-    /// What is pending under this id.
+    /// The pending entry with this id.
     pub fn pending(&self, id: StreamId) -> Option<&Pending> {
         self.pending.get(&id)
     }
 
-    /// What is pending from `start` to `end`, both included.
+    /// The pending entries with ids in `start..=end`.
     pub fn pending_range(
         &self,
         start: StreamId,
@@ -207,7 +210,7 @@ impl Group {
             .map(|(id, pending)| (*id, pending))
     }
 
-    /// What is pending for one consumer from `start` to `end`, both included.
+    /// One consumer's pending entries with ids in `start..=end`.
     pub fn pending_of(
         &self,
         consumer: ConsumerNumber,
@@ -221,7 +224,7 @@ impl Group {
             .filter_map(|(id, ())| self.pending.get(id).map(|pending| (*id, pending)))
     }
 
-    /// Makes an entry pending as `pending` says, whoever had it before.
+    /// Makes entry `id` pending for `pending.consumer`, taking it from any previous owner.
     pub fn assign(&mut self, id: StreamId, pending: Pending) {
         if !self.edit_ids_of(pending.consumer, |ids| _ = ids.insert(id, ())) {
             return;
@@ -238,7 +241,7 @@ impl Group {
         }
     }
 
-    /// Changes which ids are pending for a consumer. Says whether there is one with this number.
+    /// Changes a consumer's set of pending ids. Returns whether the consumer exists.
     fn edit_ids_of(&mut self, number: ConsumerNumber, change: impl FnOnce(&mut Ids)) -> bool {
         let Some(Some(consumer)) = self.consumers.get_mut(number.0 as usize) else {
             return false;
@@ -260,8 +263,8 @@ impl Group {
             })
     }
 
-    /// The pending entries that were delivered at `latest_ms` or before and still exist: at most `limit`, the longest idle
-    /// first. The caller assigns each anew.
+    /// Up to `limit` pending entries that were last delivered at or before `latest_ms` and still
+    /// exist, longest idle first. The caller must reassign each.
     pub(crate) fn delivered_by(
         &mut self,
         entries: &Entries,
@@ -287,8 +290,8 @@ impl Group {
         found
     }
 
-    /// What Redis's `XNACK` leaves: an entry that anybody may claim at once. Here it is pending for the consumer with the empty
-    /// name, which is also how Redis shows it.
+    /// Makes an entry immediately claimable, as Redis's `XNACK` does. It becomes pending for the
+    /// consumer with the empty name, which is also how Redis reports it.
     pub fn assign_to_nobody(&mut self, id: StreamId, deliveries: i64) {
         let consumer = self.find(b"").unwrap_or_else(|| self.see(b"", 0).0);
         let pending = Pending {

@@ -10,7 +10,8 @@ pub struct StreamId {
 }
 
 impl StreamId {
-    /// The lowest id. No entry has it; where an id says "up to here", it says "nothing yet".
+    /// The lowest id, `0-0`. No entry has it, so as a last id it means that there has been no entry
+    /// yet.
     pub const MIN: Self = Self { ms: 0, seq: 0 };
     /// The highest id.
     pub const MAX: Self = Self {
@@ -47,7 +48,7 @@ impl StreamId {
         text
     }
 
-    /// The sixteen bytes whose order is the order of ids: the keys of Redis's radix tree.
+    /// The id as 16 big-endian bytes, which sort in id order. Redis's radix tree uses them as keys.
     pub(crate) fn to_be_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_follow_each_other() {
+    fn next_and_previous_ids_carry_between_sequence_and_milliseconds() {
         let id = |ms, seq| StreamId { ms, seq };
         assert_eq!(id(1, u64::MAX).next(), Some(id(2, 0)));
         assert_eq!(id(2, 0).previous(), Some(id(1, u64::MAX)));

@@ -1,4 +1,5 @@
-//! The capture of a stream's pending entries: two walks over each group, in the order that [`rebuild`] needs.
+//! Copy-on-write serialization of a stream's pending entries. It makes two passes over the groups,
+//! because [`rebuild`] needs the entries that were deleted from the stream first.
 
 use super::{Group, Groups, Name, Pending, StreamId, rebuild};
 use crate::Effects;
@@ -6,12 +7,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 
-/// Follows every change of what is pending.
+/// Tracks changes to a stream's pending entries while a snapshot or transfer reads the stream.
 #[derive(Debug)]
 pub(super) struct PendingCapture {
     /// The groups that had pending entries, by name.
     groups: Vec<GroupCapture>,
-    /// The group that the walk is in, and the last id that it has passed there.
+    /// The index of the group being scanned, and the last id visited in it.
     cursor: (usize, Option<StreamId>),
 }
 
@@ -22,11 +23,14 @@ struct GroupCapture {
     consumers: Vec<Option<Name>>,
     /// The highest id that was pending.
     last: StreamId,
-    /// What was pending under the ids that have changed.
+    /// The original state of each id that has changed since serialization began. `None` means that
+    /// it was not pending.
     saved: BTreeMap<StreamId, Option<Pending>>,
-    /// The group was destroyed. All of it is saved, and a later group of this name is another one.
+    /// Whether the group was destroyed. All its pending entries are then in `saved`, and a new
+    /// group with the same name is ignored.
     is_destroyed: bool,
-    /// The ids that the first walk has written.
+    /// The pending ids whose stream entries were deleted. The first pass emits them, so the second
+    /// skips them.
     gone: BTreeSet<StreamId>,
 }
 
@@ -88,7 +92,8 @@ impl PendingCapture {
         })
     }
 
-    /// The second walk: emits about `count` of the others. Says whether that was all.
+    /// The second pass: emits about `count` of the pending entries that still exist in the stream.
+    /// Returns whether the pass is complete.
     pub(super) fn emit_rest(
         &mut self,
         (groups, key): (&Groups, &[u8]),
@@ -104,7 +109,8 @@ impl PendingCapture {
         })
     }
 
-    /// Says whether the walk has ended; the next call then begins another.
+    /// Visits up to `count` more pending entries, in batches by group. Returns whether the pass is
+    /// complete; the next call then starts a new pass.
     fn walk(
         &mut self,
         groups: &Groups,
@@ -143,7 +149,8 @@ impl GroupCapture {
         }
     }
 
-    /// What was pending under the first `count` ids behind `after` that are pending or have changed.
+    /// The original state of the next `count` ids after `after`, merging the current pending
+    /// entries with the saved ones.
     fn next(
         &self,
         groups: &Groups,

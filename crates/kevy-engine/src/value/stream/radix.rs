@@ -1,29 +1,31 @@
 //! How many nodes Redis's radix tree would have over the blocks' first ids: `XINFO STREAM` shows it.
 //!
-//! A key of sixteen bytes runs through branching nodes and, between them, nodes that hold a run of bytes; it ends in a
-//! leaf. What a key adds to the tree is known from its neighbours alone, so that counting takes a few look-ups per block.
+//! The path of a 16-byte key consists of branching nodes, compressed nodes for the bytes between
+//! them, and a leaf. The nodes that a key adds depend only on its neighbours, so counting takes a
+//! few lookups per block.
 
 use super::StreamId;
 use crate::sorted_map::SortedMap;
 
-/// Bytes of a key.
+/// The length of a radix tree key.
 const DEPTH: usize = 16;
 
-/// The nodes that `key` adds to the tree over `others`, which do not hold it.
+/// The number of nodes that inserting `key` adds to a radix tree of `others`, which must not
+/// contain it.
 pub(super) fn nodes_added<V>(key: StreamId, others: &SortedMap<StreamId, V>) -> usize {
     let bytes = key.to_be_bytes();
     let before = others.range(..key).next_back().map(|(id, _)| *id);
     let after = others.range(key..).next().map(|(id, _)| *id);
     let shared = |other: &StreamId| shared_bytes(&bytes, &other.to_be_bytes());
     let Some(nearest) = before.into_iter().chain(after).max_by_key(shared) else {
-        // The root holds the bytes; the leaf is new.
+        // The first key's bytes go into the root, so only its leaf is new.
         return 1;
     };
     let depth = shared(&nearest);
     let mut branches = branches_of(nearest, others);
     let nodes_before = nodes_on_way(branches);
     branches |= 1 << depth;
-    // The run of bytes behind the branch, and the leaf.
+    // The new key needs a leaf, and a compressed node for any bytes after the branch.
     let own = usize::from(depth + 1 < DEPTH) + 1;
     nodes_on_way(branches) - nodes_before + own
 }
@@ -36,7 +38,8 @@ fn shared_bytes(a: &[u8; DEPTH], b: &[u8; DEPTH]) -> usize {
 fn branches_of<V>(key: StreamId, keys: &SortedMap<StreamId, V>) -> u32 {
     let bytes = key.to_be_bytes();
     let mut branches = 0;
-    // Every neighbour shares fewer bytes than the one before: the next one looked for lies outside of what they share.
+    // Search outwards in both directions. Each step skips the keys that share the prefix just
+    // found, so the next neighbour shares fewer bytes.
     let (mut lowest, mut highest) = (Some(key), Some(key));
     while let Some((other, _)) = lowest.and_then(|below| keys.range(..below).next_back()) {
         let shared = shared_bytes(&bytes, &other.to_be_bytes());
@@ -58,7 +61,8 @@ fn filled(bytes: &[u8; DEPTH], kept: usize, fill: u8) -> StreamId {
     StreamId::from_be_bytes(all)
 }
 
-/// Nodes on the way of a key to its leaf: the branching ones, and one for every run of bytes between them.
+/// The number of nodes on the path to a key's leaf: one per branch, and one per run of bytes
+/// between branches.
 fn nodes_on_way(branches: u32) -> usize {
     let mut run_from = 0;
     let mut nodes = 0;

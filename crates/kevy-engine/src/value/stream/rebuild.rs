@@ -1,7 +1,8 @@
-//! The requests that make a stream anew.
+//! Emits the commands that rebuild a stream.
 //!
-//! Entries that are pending but deleted need care: a claim needs an entry. So such entries are added first, claimed, and
-//! removed by a trim, which leaves no trace; then the last id is set back and the entries that are there follow.
+//! Pending entries that were deleted from the stream need care, because `XCLAIM` requires the entry
+//! to exist. So placeholders are added first, claimed, and removed by `XTRIM`, which leaves no
+//! trace. Then the last id is reset, and the real entries are added.
 
 use super::group::Consumer;
 use super::{Entry, Group, Pending, Stream, StreamId};
@@ -17,13 +18,16 @@ pub(super) fn emit(stream: &Stream, key: &[u8], effects: &mut Effects) {
     emit_after_entries(stream, key, &gone, effects);
 }
 
-/// Emits the groups, and the pending entries that are gone. Returns the ids of those.
+/// Emits the groups, and the pending entries that were deleted from the stream. Returns the ids of
+/// the placeholder entries used.
 pub(super) fn emit_before_entries(
     stream: &Stream,
     key: &[u8],
     effects: &mut Effects,
 ) -> BTreeSet<StreamId> {
     let mut gone = pending_but_gone(stream);
+    // An empty stream without groups needs a placeholder too, since nothing else would create its
+    // key.
     let nothing_else = stream.entries.is_empty() && stream.groups.is_empty();
     if nothing_else {
         gone.insert(StreamId { ms: 0, seq: 1 });
@@ -131,7 +135,7 @@ fn emit_pending(
     }
 }
 
-/// Emits the request that makes one entry pending as it is.
+/// Emits the `XCLAIM` that recreates one pending entry with its delivery time and count.
 pub(super) fn emit_claim(
     key: &[u8],
     name: &[u8],

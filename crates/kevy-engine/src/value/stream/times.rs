@@ -1,4 +1,5 @@
-//! When consumers were last seen and last active. The effects that rebuild a stream do not say so, and RDB version 10 has only the first.
+//! Persists the seen and active times of stream consumers. The effects that rebuild a stream omit
+//! both, and RDB version 10 has only the seen time.
 
 use super::{Consumer, Stream};
 use crate::keyspace::{Entry, Value};
@@ -11,8 +12,8 @@ use kevy_proto::time::Now;
 
 /// The first word of `CONSUMER key group name seen active`, which follows a stream's effects in a snapshot file.
 const CONSUMER: &[u8] = b"CONSUMER";
-/// Stands before [`active_times`]: as the name of an auxiliary field before the key in a file, and behind the value in a payload.
-/// Redis ignores both.
+/// The label of the [`active_times`] data. In an RDB file it names an auxiliary field before the
+/// key; in a `DUMP` payload it follows the value. Redis ignores both.
 pub(crate) const ACTIVE_TIMES: &[u8] = b"kevy-active";
 const NEVER: i64 = -1;
 
@@ -25,7 +26,8 @@ fn consumers(entry: &Entry) -> impl Iterator<Item = (&[u8], &Consumer)> {
     groups.flat_map(|(name, group)| group.consumers().map(move |consumer| (name, consumer)))
 }
 
-/// Emits the times of the consumers of `entry`, which the file has under `key`.
+/// Emits a `CONSUMER` record with the seen and active times of each consumer of `entry`, which the
+/// snapshot stores under `key`.
 #[inline]
 pub(crate) fn emit(entry: &Entry, key: &[u8], effects: &mut Effects) {
     for (group, consumer) in consumers(entry) {
@@ -39,7 +41,8 @@ pub(crate) fn emit(entry: &Entry, key: &[u8], effects: &mut Effects) {
 }
 
 impl Keyspace {
-    /// Takes the times of a consumer, if that is what a request of a snapshot says. Returns whether it is.
+    /// Applies `request` if it is a snapshot's `CONSUMER` record, which holds a consumer's seen and
+    /// active times. Returns whether it was.
     #[inline]
     pub fn restore_consumer(&mut self, request: Args<'_>, now: Now) -> bool {
         if request.len() != 6 || request.at(0) != CONSUMER {
@@ -49,7 +52,8 @@ impl Keyspace {
         else {
             return false;
         };
-        // A large stream is written over some time, so the times may be those of a consumer that came later.
+        // Ignore a missing group or consumer: a large stream is written incrementally, so it may
+        // have been created after the snapshot began.
         let restore = |stream: &mut Stream, _: &EncodingLimits| {
             stream.edit_group(request.at(2), |_, group| {
                 group.set_times(
@@ -75,7 +79,8 @@ pub(crate) fn active_times(entry: &Entry) -> Option<Vec<u8>> {
     (!all().all(is_assumed)).then(|| times().collect())
 }
 
-/// Takes [`active_times`], if they fit `value`.
+/// Restores the times that [`active_times`] encoded, if `value` is a stream with the matching
+/// number of consumers.
 pub(crate) fn restore_active_times(value: &mut Value, times: &[u8]) {
     let Some(stream) = Stream::view_mut(value) else {
         return;

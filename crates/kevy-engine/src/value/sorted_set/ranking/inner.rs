@@ -1,4 +1,4 @@
-//! The inner nodes of the ranking: they find a child, and keep their children filled.
+//! The inner nodes of the sorted set's B+ tree: searching, splitting and rebalancing.
 
 use super::{CHILDREN, Child, Element, Inner, LEAF_ELEMENTS, Node};
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use core::cmp::Ordering;
 const NEIGHBOUR_ROOM: usize = 4;
 
 impl Inner {
-    /// The child whose elements enclose the place that `order` describes.
+    /// The index of the child whose range contains the element that `order` searches for.
     pub(super) fn child_of(&self, order: &impl Fn(Element) -> Ordering) -> usize {
         self.children
             .partition_point(|child| order(child.first()) != Ordering::Greater)
@@ -94,7 +94,8 @@ impl Inner {
 }
 
 impl Node {
-    /// Moves elements between this node and its right neighbour until this one has `len`; gives the neighbour.
+    /// Moves elements between this node and its right sibling until this node has `len`. Returns
+    /// the sibling.
     fn share(&mut self, mut right: Self, len: usize) -> Self {
         if self.len() > len {
             let mut moved = self.split(len);
