@@ -343,6 +343,7 @@ impl<E: Keyed> SegmentedTable<E> {
         if depth == self.depth {
             self.double_directory();
         }
+        debug_assert!(depth < self.depth, "the directory has a bit for the split");
         let hasher = &self.hasher;
         // All entries share their first `depth` hash bits, and the next bit decides their half.
         let is_upper = |entry: &E| hash_of(hasher, entry.key()) >> (63 - depth) & 1 == 1;
@@ -432,6 +433,7 @@ impl<E: Keyed> SegmentedTable<E> {
         if len > MERGE_BELOW || together.iter().any(|segment| segment.depth() != depth) {
             return false;
         }
+        debug_assert_ne!(keep, leave, "sibling segments are distinct");
         let left = self.segments[leave as usize].take_entries();
         let mut entries = self.segments[keep as usize].take_entries();
         entries.extend(left);

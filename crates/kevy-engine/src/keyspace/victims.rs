@@ -268,6 +268,7 @@ impl Sample<'_> {
             None => count,
         };
         let count = (compared / TIED_PART).clamp(count, most);
+        debug_assert!(count <= near, "victims come from the selected candidates");
         self.select(count - 1, near);
         self.candidates[..count].sort_unstable_by_key(Candidate::order);
         let victims = &self.candidates[..count];

@@ -154,6 +154,7 @@ impl Capturable for LongString {
         // Blocks that have changed since the capture began are overlaid with their saved contents.
         while let Some(block) = saved.first_entry().filter(|block| *block.key() < end) {
             let (offset, old) = block.remove_entry();
+            debug_assert!(offset >= start, "no emitted block is still saved");
             let length = BLOCK_BYTES.min(end - offset);
             piece.to_mut()[offset - start..][..length].copy_from_slice(&old[..length]);
         }

@@ -155,6 +155,7 @@ impl Extent {
         while let Some(frame) = self.frames.last_mut() {
             let Some(&part) = frame.parts.get(frame.at) else {
                 frame.at = 0;
+                debug_assert!(frame.rounds > 0, "empty lists get no frame");
                 frame.rounds -= 1;
                 if frame.rounds == 0 {
                     self.frames.pop();
