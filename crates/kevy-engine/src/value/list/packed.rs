@@ -292,8 +292,7 @@ impl Packed {
 pub(in crate::value) struct Iter<'a> {
     bytes: &'a [u8],
     left: usize,
-    /// The common length of the elements if they are stored without length prefixes, and otherwise
-    /// 0.
+    /// The common length of the elements if they are stored without length prefixes, and otherwise 0.
     width: usize,
 }
 
