@@ -4,14 +4,14 @@
 //! store in your own process, use `kevy-embedded`. Items that this documentation hides are for kevy's own crates, and may
 //! change in any release.
 //!
-//! One [`shard::Shard`] is one core's data plane: sessions, routing, its part of the keys, its part in transactions. It is a
-//! pure machine: bytes, messages and the time come in through `handle_*`, replies and messages go out through `poll_*`.
-//! [`drive::drive`] joins it to a [`host`].
+//! A [`shard::Shard`] is one core's data plane: sessions, routing, and its share of the keys and of transactions. It is
+//! a state machine without I/O: bytes, messages and the time come in through `handle_*`, and replies and messages go
+//! out through `poll_*`. [`drive::drive`] connects it to a [`host`].
 //!
 //! The modules are layers, each with one state type; this crate's `README.md` has the map. Public modules have the paths of
 //! release 0.1.0.
 //!
-//! The way of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->
+//! The path of a request: [`session`] -> decoder -> [`command_table`] -> `exec`, on the latched `store`s of its keys ->
 //! [`reply_order`] -> the client.
 
 #![forbid(unsafe_code)]
@@ -43,7 +43,7 @@ pub use metrics::{histogram, latency, slow_log};
 pub use shard::{drive, healing, host, switching};
 pub use store::lock_table;
 
-/// What kevy's own hosts use in place of released types. These items may change in any release.
+/// Types that kevy's own hosts use instead of the stable public ones. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::base::{ShardConfig, Tuning};
@@ -57,7 +57,7 @@ pub mod stats {
     pub use crate::metrics::stats::*;
 }
 
-/// What the shards tell a host that serves metrics and probes.
+/// The data that shards report to a host that serves metrics and health probes.
 #[doc(hidden)]
 pub mod reporting {
     pub use crate::shard::reporting::{Durations, Health, Receiver};

@@ -6,7 +6,7 @@ pub use kevy_log::*;
 use kevy_proto::log::Requests;
 use kevy_proto::time::Now;
 
-/// As [`kevy_log::replay`], which needs no table of commands.
+/// Calls [`kevy_log::replay`]. The command table is unused.
 ///
 /// # Errors
 /// The first request that cannot be carried out.

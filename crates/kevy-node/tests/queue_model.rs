@@ -1,4 +1,5 @@
-//! The queues of batches under loom, which explores the interleavings of senders, owners and units. Latches and the permit are its locks.
+//! Model-checks the batch queues with loom. It explores the interleavings of shards that queue batches, run them, or
+//! run a single command (a *unit*) directly. The store latches and the process-wide permit are loom locks.
 
 #[path = "../src/exec/batch/queues.rs"]
 mod queues;
@@ -19,7 +20,7 @@ use sync::{AtomicUsize, Mutex};
 
 const BOTH: [ShardId; 2] = [ShardId(0), ShardId(1)];
 
-/// What has run in a store: a name and a time each.
+/// The name and timestamp of each batch that has run in a store.
 type History = Vec<(char, usize)>;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -61,12 +62,13 @@ impl Process {
         });
     }
 
-    /// Runs a unit that reads. Returns its time and what it saw in each store, or nothing if it has to wait for the permit.
+    /// Runs a read command on the stores `ids`. Returns its timestamp and what it saw in each store, or `None` if it
+    /// must wait for the permit.
     fn read(&self, ids: &[ShardId]) -> Option<(usize, Vec<History>)> {
         let latch = |id: &ShardId| self.stores[id.index()].lock().expect("no panic");
         let mut stores: Vec<_> = ids.iter().map(latch).collect();
         if ids.len() > 1 && self.fault != Fault::NoPermitForUnits {
-            // A unit on several stores first tries to find all queues empty.
+            // A command on several stores first drains their queues, so that it usually needs no permit.
             for (id, store) in ids.iter().zip(&mut stores) {
                 store.extend((0..self.queues.len(*id)).map_while(|_| self.queues.pop(*id)));
             }
@@ -157,7 +159,7 @@ fn clock_ticks(process: &Arc<Process>) {
     );
 }
 
-/// The clock stands for the open epoch, which a batch pins at the point where it reads the time.
+/// Here the clock models the open log epoch, because a batch picks its epoch at the point where it reads the time.
 fn epoch_closes_during_a_unit(process: &Arc<Process>) {
     let latch = process.stores[0].lock();
     let sender = sender(process, 'a');
@@ -172,13 +174,13 @@ fn epoch_closes_during_a_unit(process: &Arc<Process>) {
 }
 
 #[test]
-fn a_batch_that_runs_after_a_unit_never_has_an_earlier_epoch() {
+fn a_batch_that_runs_after_a_command_never_has_an_earlier_log_epoch() {
     explore(Fault::None, epoch_closes_during_a_unit);
 }
 
 #[test]
 #[should_panic(expected = "epochs run backwards")]
-fn the_model_detects_a_wrong_log_order_if_a_unit_ignores_queued_batches() {
+fn the_model_detects_a_wrong_log_order_if_a_command_ignores_queued_batches() {
     explore(Fault::IgnoredPins, epoch_closes_during_a_unit);
 }
 
@@ -188,7 +190,7 @@ fn a_batch_visible_in_one_store_is_visible_in_the_other() {
 }
 
 #[test]
-fn a_unit_on_two_stores_sees_a_batch_in_both_or_in_neither() {
+fn a_command_on_two_stores_sees_a_batch_in_both_or_in_neither() {
     explore(Fault::None, reads_both_stores);
 }
 
@@ -198,7 +200,7 @@ fn all_stores_run_batches_once_and_in_one_order() {
 }
 
 #[test]
-fn a_batch_that_runs_after_a_unit_never_sees_an_earlier_time() {
+fn a_batch_that_runs_after_a_command_never_sees_an_earlier_time() {
     explore(Fault::None, clock_ticks);
 }
 
@@ -216,7 +218,7 @@ fn the_model_detects_opposite_orders_if_parts_are_queued_separately() {
 
 #[test]
 #[should_panic(expected = "half a batch")]
-fn the_model_detects_a_half_visible_batch_if_a_unit_skips_the_permit() {
+fn the_model_detects_a_half_visible_batch_if_a_command_skips_the_global_lock() {
     explore(Fault::NoPermitForUnits, reads_both_stores);
 }
 

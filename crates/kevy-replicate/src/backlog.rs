@@ -7,12 +7,12 @@ use kevy_proto::replication::{Epoch, MAX_ENTRY_BYTES};
 /// The memory that is counted for each entry in addition to its payload.
 pub const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// Entries with consecutive offsets, up to the newest. Memory is taken as entries come, and the oldest go when there are too
-/// many bytes. The newest stays even if it alone is larger than the bound.
+/// The newest entries of a stream, with consecutive offsets. Memory is allocated as entries arrive, and the oldest are
+/// dropped at the byte limit. The newest entry is kept even if it alone exceeds the limit.
 #[derive(Debug, Default)]
 pub struct Backlog {
     entries: BlockQueue<StoredEntry>,
-    /// The offset of the newest entry, or of what came before the first.
+    /// The offset of the newest entry. In an empty backlog, the offset that the next entry will follow.
     last_offset: u64,
     held_bytes: usize,
     limit_bytes: usize,
@@ -20,16 +20,16 @@ pub struct Backlog {
     reserve: Option<(u64, usize)>,
 }
 
-/// An entry that is kept.
+/// An entry in the backlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// The epoch it was written in.
+    /// The election epoch in which the entry was written.
     pub epoch: Epoch,
     /// The entry, encoded as in the log.
     pub payload: Bytes,
 }
 
-/// Why entries cannot be given.
+/// Why the backlog cannot supply the requested entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Missing {
     /// The first requested entry is no longer kept.
@@ -74,7 +74,7 @@ impl Backlog {
         self.last_offset
     }
 
-    /// Lets go of the entries up to `offset`.
+    /// Drops the entries up to `offset`.
     pub fn trim(&mut self, offset: u64) {
         while self.first_offset() <= offset.min(self.last_offset) {
             self.pop();
@@ -111,21 +111,21 @@ impl Backlog {
         }
     }
 
-    /// Lets go of everything; the next entry follows `last_offset`.
+    /// Drops all entries. The next entry follows `last_offset`.
     pub fn clear(&mut self, last_offset: u64) {
         *self = Self::new(self.limit_bytes, last_offset);
     }
 
-    /// Changes the bound.
+    /// Changes the byte limit.
     pub fn set_limit_bytes(&mut self, limit_bytes: usize) {
         self.limit_bytes = limit_bytes;
         self.shrink();
     }
 
-    /// The entries that follow `offset`, which has been applied, oldest first.
+    /// The entries after `offset`, oldest first.
     ///
     /// # Errors
-    /// If they are not all here, or if there never was such an offset.
+    /// If some of them have been dropped, or `offset` is beyond the newest entry.
     pub fn frames_from(
         &self,
         offset: u64,
@@ -158,7 +158,7 @@ impl Backlog {
         self.last_offset
     }
 
-    /// How many bytes the entries are taken to need.
+    /// The estimated memory of the entries, in bytes.
     pub fn held_bytes(&self) -> usize {
         self.held_bytes
     }

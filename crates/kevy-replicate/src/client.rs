@@ -1,6 +1,6 @@
-//! A blocking reader of one shard's stream, for other people's programs: backups, change feeds, caches.
-//! A server with several threads counts offsets over all of its shards, so an entry that changes no key of this shard has no effects.
-//! [`split_effect`](kevy_proto::log::split_effect) tells the database of an effect.
+//! A blocking reader of one shard's stream, for external programs such as backups, change feeds and caches. A server
+//! counts offsets over all of its shards, so an entry that changes no key of this shard arrives empty.
+//! [`split_effect`](kevy_proto::log::split_effect) returns the database of an effect.
 //!
 //! ```no_run
 //! use kevy_replicate::client::{ReplicaClient, ReplicaEvent};
@@ -18,8 +18,8 @@
 //! # Ok::<(), kevy_replicate::client::ReplicaError>(())
 //! ```
 //!
-//! Whoever asks for the next event has dealt with the one before: it is acknowledged, at most once a second and when nothing
-//! more has come. This is the only file of the crate that does I/O and reads a clock.
+//! Requesting the next event marks the previous one as processed. Processed events are acknowledged whenever no input
+//! is buffered, and once a second while idle. This is the only file of the crate that does I/O or reads a clock.
 
 mod error;
 
@@ -41,7 +41,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-/// How long connecting and the handshake may take if nothing else is said.
+/// The default timeout for connecting and for the handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 16 * 1024;
@@ -51,14 +51,13 @@ const READ_BYTES: usize = 16 * 1024;
 pub struct ConnectOptions {
     /// The reader's name: 1 to 64 visible ASCII characters, different for each reader.
     pub id: String,
-    /// The position that the reader has reached: [`Position::empty`] for nothing. An offset without
-    /// its history is answered with a snapshot.
+    /// The reader's current position, or [`Position::empty`] if it has no data. An offset without its history is answered with a snapshot.
     pub position: Position,
-    /// Which shard of how many the client expects, if it cares.
+    /// The expected shard and shard count, if they are to be checked.
     pub shard: Option<(ShardId, u16)>,
     /// How long connecting and the handshake may take.
     pub handshake_timeout: Duration,
-    /// After how much silence the primary is given up. It speaks once a second.
+    /// The connection fails after the primary has been silent for this long. A primary sends a heartbeat every second.
     pub link_timeout: Duration,
     /// Size limits for the primary's messages.
     pub limits: StreamLimits,
@@ -74,7 +73,7 @@ impl ConnectOptions {
         Self::resume(id, position)
     }
 
-    /// For a reader that was at `position`: [`ReplicaClient::position`] when it left.
+    /// For a reader that resumes at `position`, as returned by [`ReplicaClient::position`] on an earlier connection.
     pub fn resume(id: &str, position: Position) -> Self {
         Self {
             id: id.into(),
@@ -97,7 +96,7 @@ pub enum ReplicaEvent {
         /// The offset of the last entry that the snapshot includes.
         offset: u64,
     },
-    /// The next bytes of the new state.
+    /// The next bytes of the snapshot.
     SnapshotChunk(Bytes),
     /// The snapshot is complete and verified. It must not be used before this event.
     SnapshotEnd {
@@ -108,9 +107,9 @@ pub enum ReplicaEvent {
     },
     /// A heartbeat of the primary.
     Ping {
-        /// The epoch it writes in, if it says so.
+        /// The primary's election epoch, if it reports one.
         epoch: Option<Epoch>,
-        /// The offset its next entry will have, if it says so.
+        /// The offset of the primary's next entry, if it reports one.
         next_offset: Option<u64>,
     },
 }
@@ -122,7 +121,7 @@ pub struct ReplicaClient {
     options: ConnectOptions,
     input: BytesMut,
     terms: Terms,
-    /// The last entry that was given out, or is part of the last whole snapshot.
+    /// The position of the last returned entry, or of the last complete snapshot.
     position: Position,
     loading: Option<(u64, SnapshotDigest)>,
     /// The reader's state belongs to the primary's history.
@@ -147,7 +146,7 @@ impl ReplicaClient {
         Self::connect_with(addr, &ConnectOptions::new(id, from_offset))
     }
 
-    /// As [`ReplicaClient::connect`], with another limit of time.
+    /// Like [`ReplicaClient::connect`], with a custom timeout.
     ///
     /// # Errors
     /// If connecting or the handshake fails or times out.
@@ -175,10 +174,10 @@ impl ReplicaClient {
         Self::connect_to_group(addr, options, None)
     }
 
-    /// As [`ReplicaClient::connect_with`], to a server of the [group](ReplicaClient::group) that an earlier connection has named.
+    /// Like [`ReplicaClient::connect_with`], but accepts only a server of the [group](ReplicaClient::group) of an earlier connection.
     ///
     /// # Errors
-    /// Also [`ReplicaError::HandshakeRejected`] if another server has the address.
+    /// Also [`ReplicaError::HandshakeRejected`] if the server is not in that group.
     pub fn connect_to_group(
         addr: impl ToSocketAddrs,
         options: &ConnectOptions,
@@ -280,7 +279,7 @@ impl ReplicaClient {
         }
     }
 
-    /// The next thing that the primary sends, waiting for it; nothing after an error.
+    /// Blocks until the primary's next event. Returns `None` after an error has been returned.
     pub fn next_event(&mut self) -> Option<Result<ReplicaEvent, ReplicaError>> {
         if self.ended {
             return None;
@@ -343,7 +342,7 @@ impl ReplicaClient {
         Ok(decoded.map(|(message, length)| (message, self.input.split_to(length).freeze())))
     }
 
-    /// Reads what has come, or waits for a while.
+    /// Reads from the socket, blocking for at most `wait`.
     fn read(&mut self, wait: Duration) -> Result<(), ReplicaError> {
         self.stream.set_read_timeout(Some(wait))?;
         let mut bytes = [0; READ_BYTES];
@@ -431,7 +430,7 @@ impl ReplicaClient {
         Ok(ReplicaEvent::SnapshotEnd { offset, totals })
     }
 
-    /// The offset that the primary named in its answer: the one asked for, or, before a snapshot, what it had reached.
+    /// The offset in the primary's handshake reply: the requested one, or the primary's own if a snapshot follows.
     pub fn primary_offset_at_handshake(&self) -> u64 {
         self.terms.offset
     }
@@ -451,7 +450,7 @@ impl ReplicaClient {
         &self.position
     }
 
-    /// The connection, for somebody else to shut down: a reader that waits then ends with [`ReplicaError::Truncated`].
+    /// A clone of the socket, which another thread can shut down. A blocked reader then fails with [`ReplicaError::Truncated`].
     ///
     /// # Errors
     /// If there are no more descriptors.
@@ -463,7 +462,7 @@ impl ReplicaClient {
 impl Iterator for ReplicaClient {
     type Item = Result<DecodedFrame, ReplicaError>;
 
-    /// The next frame. Ends with [`ReplicaError::SnapshotNeeded`] if the primary no longer has what follows.
+    /// The next frame. Ends with [`ReplicaError::SnapshotNeeded`] if the primary no longer has the following entries.
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             match self.next_event()? {
@@ -483,7 +482,7 @@ impl Iterator for ReplicaClient {
     }
 }
 
-/// Tries each address that the name stands for.
+/// Connects to the first reachable address that `addr` resolves to.
 fn open(addr: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
     for addr in addr.to_socket_addrs()? {

@@ -1,7 +1,7 @@
-//! How a replica outside of a cluster that elects finds the primary.
+//! Finds the elected primary of a group, for a replica that is not a member.
 //!
-//! It learns the members' addresses from its upstream. While that is no primary, it asks all of them, each over a connection of its
-//! own (a *probe*), so that one that does not answer delays nothing. The sinks keep trying the upstream meanwhile.
+//! The replica learns the members' addresses from its upstream. While the upstream is not the primary, it asks all members, each over its
+//! own connection (a *probe*), so that a silent member delays nothing. It keeps retrying the upstream meanwhile.
 
 use crate::refusals::is_expected;
 use crate::{LinkId, Sink};
@@ -19,13 +19,14 @@ use std::time::Duration;
 
 /// How often the members are asked.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long connecting may take: longer than a server's host tries, so that its attempts do not pile up.
+/// The connect timeout. It is longer than the host's own, so that attempts do not pile up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long an answer may take. Release 0.1.0 gives none.
+/// The timeout for a member's answer. Release 0.1.0 never answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for a better answer after one that does not identify the primary for certain.
 const DECISION_DELAY: Duration = Duration::from_secs(1);
-/// How long the upstream has to answer before stored or configured members are asked. It may have left their cluster.
+/// How long the upstream has to answer before stored or configured members are asked. It has priority, because it may
+/// have left their cluster.
 const UPSTREAM_GRACE: Duration = Duration::from_secs(1);
 /// How many probes are under way at most.
 const MAX_PROBES: usize = 12;
@@ -49,7 +50,7 @@ pub enum FinderEffect {
 /// Looks for the primary, for all shards of one replica.
 #[derive(Debug)]
 pub struct Finder {
-    /// The upstream that was given. It is always asked: it may be the only address that can be reached from here.
+    /// The configured upstream. It is always probed, because it may be the only reachable address.
     given: Address,
     upstream: Address,
     /// The epoch in which `upstream` is known to have been the primary.
@@ -59,11 +60,11 @@ pub struct Finder {
     /// The name of the member at `upstream`, once it has confirmed that it is the primary.
     name: Option<NodeId>,
     members: Vec<Address>,
-    /// `members` are of an earlier run or of the settings, and no member has been heard yet.
+    /// `members` comes from an earlier run or from the settings, and no member has confirmed it yet.
     is_unconfirmed: bool,
     /// `members` or `group` have changed since [`Finder::take_changed_members`].
     has_changed: bool,
-    /// While the primary is looked for: when the members are asked next.
+    /// When the members are next probed. Set only during a search for the primary.
     ask_at: Option<Instant>,
     probes: BTreeMap<LinkId, Probe>,
     last_link: u64,
@@ -85,7 +86,7 @@ struct Candidate {
     epoch: Epoch,
     /// The candidate itself reported that it has the lease. Otherwise another member named it.
     leads: bool,
-    /// Its name, if it has said so itself.
+    /// The candidate's member name, if the candidate itself has answered.
     name: Option<NodeId>,
 }
 
@@ -109,7 +110,7 @@ impl Finder {
         }
     }
 
-    /// For a replica that has followed `group` before.
+    /// Restricts the search to `group`, which the replica has followed before.
     #[must_use]
     pub fn within(self, group: Option<Addressee>) -> Self {
         Self { group, ..self }
@@ -120,7 +121,7 @@ impl Finder {
         self.group
     }
 
-    /// What each sink is to be given with [`Sink::set_addressee`] before its handshake.
+    /// The expected identity of the upstream. Pass it to [`Sink::set_addressee`] before each handshake.
     pub fn addressee(&self) -> Option<Addressee> {
         let group = self.group?;
         Some(Addressee::new(group.group(), group.member().or(self.name)))
@@ -131,7 +132,7 @@ impl Finder {
             .is_none_or(|group| group.check(members.speaker).is_ok())
     }
 
-    /// Whom the replica is to follow.
+    /// The address that the replica should follow now.
     pub fn upstream(&self) -> &Address {
         &self.upstream
     }
@@ -145,12 +146,12 @@ impl Finder {
         }
     }
 
-    /// The upstream that was given.
+    /// The configured upstream.
     pub fn given(&self) -> &Address {
         &self.given
     }
 
-    /// What is to be stored for [`Finder::suggest`] in the next run, if that has changed.
+    /// The member list to persist for [`Finder::suggest`] in the next run, if it has changed.
     pub fn take_changed_members(&mut self) -> Option<KnownMembers> {
         std::mem::take(&mut self.has_changed).then(|| KnownMembers {
             upstream: self.given.clone(),
@@ -158,13 +159,13 @@ impl Finder {
         })
     }
 
-    /// What is to be done next, in order.
+    /// The next action for the caller to perform.
     pub fn poll_effect(&mut self) -> Option<FinderEffect> {
         self.effects.pop_front()
     }
 
-    /// Looks at the sink of the first stream, and does what is due. Called once per turn, while
-    /// that sink follows [`Finder::upstream`].
+    /// Checks the sink's link, probes the members if it has no primary, and picks a new upstream. Called once per turn,
+    /// while the sink follows [`Finder::upstream`].
     pub fn advance(&mut self, sink: &mut Sink, now: Instant) {
         // The group's identity gains or loses a member name when scopes are added or removed.
         if let Some(found) = sink.upstream_group()
@@ -185,7 +186,7 @@ impl Finder {
             }
         }
         if self.is_unconfirmed && sink.has_primary(now) {
-            // A primary that names no members is in no cluster.
+            // The upstream is a primary but has sent no member list, so it is in no cluster and the stored list is obsolete.
             self.members.clear();
             (self.is_unconfirmed, self.has_changed) = (false, true);
         }
@@ -238,18 +239,18 @@ impl Finder {
         }
     }
 
-    /// A connection is made. Returns what is to be sent; nothing if it is to be closed.
+    /// Handles a new probe connection. Returns the request to send, or `None` if the connection must be closed.
     pub fn handle_connected(&mut self, link: LinkId, now: Instant) -> Option<Bytes> {
         self.probes.get_mut(&link)?.until = now + ANSWER_TIMEOUT;
         Some(Bytes::from_static(MEMBERS_REQUEST))
     }
 
-    /// A connection could not be made, or is gone.
+    /// Handles a probe connection that failed or was closed.
     pub fn handle_closed(&mut self, link: LinkId) {
         self.probes.remove(&link);
     }
 
-    /// Bytes have come over a connection.
+    /// Handles bytes received on a probe connection.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         let Some(probe) = self.probes.get_mut(&link) else {
             return;
@@ -267,7 +268,8 @@ impl Finder {
         }
     }
 
-    /// A primary with its lease knows a majority, so its list replaces the old one. The lists of others only add to it.
+    /// Merges a received member list. The list of a primary with a lease is backed by a majority, so it replaces the
+    /// old one. Other lists only add addresses.
     fn learn(&mut self, from: &Address, members: &mut Members) {
         // Loopback addresses in the list refer to the answering member's machine, not to this one.
         for address in members.addresses.iter_mut().chain(&mut members.primary) {
@@ -297,7 +299,8 @@ impl Finder {
         let Some(address) = leads.then_some(from).or(named) else {
             return;
         };
-        // Only one member has the lease. In the same epoch it may be the upstream under another name, which has yet to answer.
+        // Only one member can hold the lease. But in an unchanged epoch this may be the upstream under another address,
+        // so wait for the upstream's own answer.
         let is_settled = leads && (is_newer || address == self.upstream);
         let at = if is_settled {
             now

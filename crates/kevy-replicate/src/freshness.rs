@@ -2,7 +2,7 @@
 
 use kevy_proto::time::Instant;
 
-/// When a replica last had every entry that there was.
+/// Tracks when a replica was last fully up to date.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness {
     at: Option<Instant>,
@@ -17,8 +17,8 @@ impl Freshness {
             debug_assert!(mark <= last, "a stream only grows");
             self.at = self.at.max(Some(at));
         }
-        // Under load a replica is always a little behind. So the current end is marked, and the
-        // replica counts as current at this time once it reaches the mark.
+        // Under load a replica always lags a little. So remember the current end and time: once the replica
+        // acknowledges that offset, it counts as up to date as of that time.
         if acked >= last {
             self.at = Some(now);
         } else {

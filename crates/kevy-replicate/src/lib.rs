@@ -1,16 +1,16 @@
-//! Replication of a node's log, as machines that are given bytes and the time and hand back what to do.
+//! Replication of a node's log, as state machines that take bytes and the time, and return actions.
 //!
-//! **Offered to users:** [`ReplicaClient`], which reads a server's stream of writes. What else earlier releases made public
-//! keeps working. Items that this documentation hides are for kevy's own crates, and may change in any release.
+//! **Offered to users:** [`ReplicaClient`], which reads a server's stream of writes. The other public items of earlier
+//! releases keep working. Items that this documentation hides are for kevy's own crates, and may change in any release.
 //!
 //! * [`Source`]: the primary's side of the stream, for all its replicas. It keeps the newest entries in a [`Backlog`],
 //!   which is also the send buffer of every replica.
-//! * [`Sink`]: the replica's side of the stream: when to connect, what to say, what to apply, and when to begin anew.
-//! * [`Finder`]: on a replica outside of a cluster that elects, asks the members for the primary when its own is gone.
-//! * `psync`: the replica's side of Redis's own protocol, for following a Redis or a Valkey.
-//! * [`client`]: a blocking reader of a stream for other people's programs; the only file here that does I/O.
+//! * [`Sink`]: the replica's side of the stream. It handles connecting, the handshake, the order of entries and full syncs.
+//! * [`Finder`]: on a non-member replica of a group, asks the members for the new primary after a failover.
+//! * `psync`: both sides of Redis's own protocol, for replicating from or to a Redis or a Valkey.
+//! * [`client`]: a blocking reader of a stream for external programs; the only file here that does I/O.
 //!
-//! Who calls what, and what is promised, is drawn in this crate's README.md; the bytes in [`kevy_proto::replication`].
+//! This crate's README.md describes the protocol and its guarantees, and [`kevy_proto::replication`] the wire format.
 
 #![forbid(unsafe_code)]
 
@@ -55,6 +55,6 @@ pub use source::{
 };
 pub use wire::DecodedFrame;
 
-/// How many bytes of publications wait for one replica: on the primary to be sent, on the replica for the writes before them.
-/// Further ones are dropped; a single larger one is not, if nothing else waits.
+/// The limit on buffered pub/sub messages per replica: on the primary until they are sent, and on the replica until the
+/// preceding writes are applied. Further messages are dropped, but an empty buffer accepts one larger message.
 pub const PUBLICATION_BYTES: usize = 32 << 20;

@@ -1,7 +1,7 @@
-//! Host names, with the last good answer for each, so that a failover does not depend on a name server.
+//! Caches the last successful DNS lookup of each host name, so that a failover does not depend on a name server.
 //!
-//! A fresh answer is preferred, because a name may have moved. The last one stands in if the lookup fails or is slow. A name that
-//! no longer exists is forgotten, because its address may have passed to another server.
+//! A fresh lookup is preferred, because the address may have changed. The cache is used if the lookup fails or is slow.
+//! A name that no longer exists is removed, because its address may now belong to another server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-/// How long a connection waits for a fresh answer if there is an earlier one.
+/// How long a connection waits for a fresh DNS lookup before it uses the cached address.
 pub const LOOKUP_PATIENCE: Duration = Duration::from_millis(300);
 /// How many names a process remembers.
 const MAX_NAMES: usize = 4096;
@@ -23,7 +23,7 @@ const NO_SUCH_NAME: [&str; 5] = [
     "nodename nor servname provided, or not known",
 ];
 
-/// The last good answers. A process has one, behind the functions of this module.
+/// The DNS cache. The functions of this module use one process-wide instance.
 #[derive(Debug, Default)]
 pub struct Names {
     known: BTreeMap<String, Vec<SocketAddr>>,
@@ -40,10 +40,10 @@ impl Names {
         Some(addresses)
     }
 
-    /// Remembers what a lookup has `found`, or replaces its failure by the last good answer.
+    /// Caches the result of a successful lookup, or returns the cached addresses after a failed one.
     ///
     /// # Errors
-    /// That failure, if the name was never found or no longer exists.
+    /// The lookup's error, if the name is not cached or no longer exists.
     pub fn settle(
         &mut self,
         host: &str,
@@ -81,7 +81,7 @@ pub fn last_good(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
     names().last_good(host, port)
 }
 
-/// Asks the system, which may block for long.
+/// Resolves `host` with the system resolver, which may block for a long time.
 ///
 /// # Errors
 /// If that fails, and the name was never found or no longer exists.
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_good_answer_stands_in_for_a_failed_lookup_on_any_port() {
+    fn a_failed_lookup_returns_the_cached_address_with_the_requested_port() {
         let at = |last: u8, port| vec![SocketAddr::from(([127, 0, 0, last], port))];
         let failure = || Err(io::Error::other("no name server"));
         let mut names = Names::default();

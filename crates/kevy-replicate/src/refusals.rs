@@ -1,23 +1,23 @@
-//! Refused handshakes. A replica retries them for ever, so neither side logs each one.
+//! Checks the identity of an upstream, and rate-limits the logging of refused handshakes, which a replica retries for ever.
 
 use kevy_proto::group::Addressee;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often one message is logged.
+/// The minimum interval between two identical log messages.
 const INTERVAL: Duration = Duration::from_mins(1);
-/// How many different ones are logged in that time.
+/// The most distinct messages that are logged per interval.
 const MAX_MESSAGES: usize = 16;
 
 pub(crate) const STRANGER: &str = "The server at the upstream's address";
 
-/// Whether a server that identifies itself as `found` is the `expected` one. If it names no member, it checks the name
-/// on its side.
+/// Whether a server that identifies itself as `found` is the `expected` one. A server that announces only its group
+/// checks the member name itself.
 pub(crate) fn is_expected(expected: Addressee, found: Addressee) -> bool {
     found.check(Some(expected)).is_ok() || expected.check(Some(found)).is_ok()
 }
 
-/// Why a replica that expects one server does not follow another, which has said that it is `found`.
+/// The error text if the server that identified itself as `found` is not the `expected` one.
 pub(crate) fn stranger(expected: Addressee, found: Option<Addressee>) -> Option<String> {
     let found = match found {
         None => "is in no group".into(),

@@ -1,4 +1,4 @@
-//! One shard's share of a stream that tells of all keys.
+//! Filters a stream of all keys down to the keys of one shard.
 
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
@@ -22,14 +22,14 @@ pub struct OwnRequests {
 }
 
 impl OwnRequests {
-    /// These requests.
+    /// The selected requests.
     pub fn requests(&self) -> Requests<'_> {
         requests_of(&self.entry)
     }
 }
 
 impl Share {
-    /// What of `requests` concerns this shard: its own keys, or all keys.
+    /// Selects the requests on this shard's keys, and those on whole databases.
     pub fn own(self, requests: &Requests<'_>) -> OwnRequests {
         let map = SlotMap::new(self.shards);
         let mut entry = BytesMut::new();

@@ -1,6 +1,6 @@
-//! Single pieces of a stream as bytes, for programs that read or write them without a machine.
+//! Encodes and decodes single replication messages, for programs that do not use the state machines.
 //!
-//! [`kevy_proto::replication`] has the same for streams: into buffers that grow, out of buffers that fill.
+//! [`kevy_proto::replication`] has the incremental forms, which work on a connection's buffers.
 
 use bytes::{Bytes, BytesMut};
 use kevy_proto::log::{Entries, Entry, EntryFault};
@@ -12,15 +12,15 @@ use kevy_proto::replication::{
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedFrame {
-    /// Its place in the stream.
+    /// The entry's offset in the stream.
     pub offset: u64,
-    /// The epoch it was written in, if the frame says so.
+    /// The election epoch in which the entry was written, if the frame includes it.
     pub epoch: Option<Epoch>,
     /// The entry, encoded as in the primary's log.
     pub payload: Bytes,
 }
 
-/// What marks the beginning, the parts and the end of a snapshot.
+/// A message of a snapshot transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotMarker {
     /// A snapshot of the state at this offset follows.
@@ -60,7 +60,7 @@ pub enum WireError {
 }
 
 impl DecodedFrame {
-    /// What the entry says.
+    /// Decodes the payload as a log entry.
     ///
     /// # Errors
     /// If it is malformed, or of a newer version.
@@ -96,7 +96,7 @@ fn written(write: impl FnOnce(&mut BytesMut)) -> Vec<u8> {
     out.into()
 }
 
-/// Reads the entry at the start of `bytes`, and says how long it is there.
+/// Decodes the entry at the start of `bytes`, and returns it with the number of bytes consumed.
 ///
 /// # Errors
 /// If the bytes are incomplete, malformed or another kind of message.
@@ -113,7 +113,7 @@ pub fn decode_frame(bytes: &[u8]) -> Result<(DecodedFrame, usize), WireError> {
     Ok((frame, length))
 }
 
-/// Reads the part of a snapshot at the start of `bytes`, and says how long it is there.
+/// Decodes the snapshot message at the start of `bytes`, and returns it with the number of bytes consumed.
 ///
 /// # Errors
 /// If the bytes are incomplete, malformed or another kind of message.

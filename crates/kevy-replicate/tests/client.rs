@@ -1,4 +1,4 @@
-//! The blocking client beside a real socket, with a source behind it.
+//! Tests of the blocking client against a `Source` on a real socket.
 
 use crate::world::{config, effects};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const A: HistoryId = HistoryId(0xa);
 
-/// Serves one connection until it ends; gives back what the replica had acknowledged.
+/// A thread that serves one connection until it ends, and returns the acknowledged offset.
 struct Server {
     addr: SocketAddr,
     serving: JoinHandle<u64>,
@@ -41,7 +41,7 @@ fn serve(mut source: Source, state: Bytes) -> Server {
     Server { addr, serving }
 }
 
-/// Returns whether the connection still stands.
+/// Exchanges bytes once. Returns whether the connection is still open.
 fn turn(source: &mut Source, stream: &mut TcpStream, state: &Bytes, now: Instant) -> bool {
     source.handle_timeout(now);
     let wants: Vec<_> = source.wants_snapshot().collect();

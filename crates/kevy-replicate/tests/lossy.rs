@@ -1,5 +1,5 @@
-//! A primary and a replica over a wire that breaks, with crashes on both sides: whatever happens, the replica's state is the
-//! beginning of what some branch wrote, memory stays bounded, and when the wire holds they become the same.
+//! Randomized tests of a primary and a replica with an unreliable connection and crashes on both sides. The replica's data is always a
+//! prefix of some history branch, memory stays bounded, and both converge once the connection is stable.
 
 use crate::world::{BACKLOG_BYTES, WIRE_BYTES, World};
 use kevy_proto::replication::Epoch;
@@ -17,7 +17,7 @@ enum Step {
     Reachable,
     /// Sets whether the replica fails to notice closed connections.
     HalfOpen(bool),
-    /// The replica takes its time to apply what it was given.
+    /// Sets whether the replica delays applying the entries that it receives.
     Lazy(bool),
     Persist,
     CrashPrimary(bool),
@@ -89,7 +89,7 @@ fn run(world: &mut World, step: &Step, epoch: &mut u64) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
-    fn a_replica_is_always_a_prefix_and_converges(steps in steps()) {
+    fn a_replica_always_holds_a_prefix_of_a_primarys_log_and_converges(steps in steps()) {
         let (mut world, mut epoch) = (World::new(BACKLOG_BYTES), 0);
         for step in &steps {
             run(&mut world, step, &mut epoch);
@@ -113,7 +113,7 @@ proptest! {
     }
 }
 
-/// The random steps must produce continued streams, snapshots, forks, and replicas that fall out.
+/// The random steps must produce partial resyncs, full syncs, diverged replicas and backlog overflows.
 #[test]
 fn random_steps_cover_resyncs_forks_and_backlog_overruns() {
     use kevy_replicate::SourceEvent;

@@ -1,4 +1,5 @@
-//! Sources and sinks through their public interface. One binary links once, and runs the tests of all files side by side.
+//! Tests of `Source` and `Sink` through their public interface. All files share one binary, so that it is linked once
+//! and their tests run in parallel.
 #![forbid(unsafe_code)]
 
 mod client;

@@ -1,5 +1,5 @@
-//! One stream, read by three shards of a replica that each take their share: whatever happens to the connections, what is shown has
-//! no half of an entry, and in the end everything is there.
+//! A randomized test of three replica shards that each filter their keys from one stream. Readers never see half of an
+//! entry, and the replica eventually has all data.
 
 use bytes::{Bytes, BytesMut};
 use kevy_proto::ids::ShardId;
@@ -25,10 +25,10 @@ type State = BTreeMap<Vec<u8>, Vec<u8>>;
 struct Shard {
     sink: Sink,
     state: State,
-    /// What a restart finds.
+    /// The position and data that survive a restart.
     persisted: (Option<Position>, State),
     loading: Option<BytesMut>,
-    /// The sink's connection and the source's.
+    /// The connection's ids on the replica's side and on the primary's.
     link: Option<(LinkId, LinkId)>,
 }
 
@@ -36,8 +36,9 @@ struct World {
     now: Instant,
     rng: Rng,
     source: Source,
-    /// What the writer holds, and for each entry the shards that it concerns.
+    /// The primary's keys and values.
     state: State,
+    /// For each entry, the shards whose keys it changes.
     owners: Vec<BTreeSet<usize>>,
     shards: Vec<Shard>,
     together: Together,
@@ -163,7 +164,7 @@ impl World {
         self.take_events();
     }
 
-    /// Some bytes go over the connection of a shard, both ways.
+    /// Transfers up to `bytes` to a shard, and its pending output to the primary.
     fn carry(&mut self, index: usize, bytes: usize) {
         self.drive(index);
         let shard = &mut self.shards[index];
@@ -200,7 +201,7 @@ impl World {
         }
     }
 
-    /// Does what a sink wants done.
+    /// Carries out the effects of a shard's sink.
     fn drive(&mut self, index: usize) {
         let id = ShardId(index as u16);
         while let Some(effect) = self.shards[index].sink.poll_effect() {
@@ -270,7 +271,7 @@ impl World {
         }
     }
 
-    /// Releases the entries that all of their shards have received.
+    /// Applies the entries that all affected shards have received.
     fn release(&mut self) {
         while let Some(release) = self.together.poll_release() {
             self.releases += 1;
@@ -350,7 +351,7 @@ impl World {
         (0..self.shards.len()).for_each(|index| self.drive(index));
     }
 
-    /// The replica crashes and is there again, with what it had written down.
+    /// Restarts the replica from its persisted state.
     fn restart(&mut self) {
         self.close(|_| true);
         self.together = Together::new(SHARDS);

@@ -7,7 +7,7 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::time::Now;
 use std::sync::Arc;
 
-/// What a shard is told at its start.
+/// The startup configuration of a shard.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     /// The shard's number.
@@ -16,9 +16,9 @@ pub struct ShardConfig {
     pub settings: Arc<Settings>,
     /// The seed of its hash tables and random choices.
     pub seed: u64,
-    /// What `INFO` tells about the process.
+    /// The process details that `INFO` reports.
     pub process: Process,
-    /// When it starts.
+    /// The time at which the shard starts.
     pub now: Now,
     /// The configuration of the log. Without one, the data is kept only in memory.
     pub journal: Option<JournalConfig>,
@@ -35,11 +35,13 @@ pub struct ShardConfig {
 /// Thresholds that suit a real server. The simulator lowers them, so that its few keys and requests reach the same code.
 #[derive(Clone, Copy, Debug)]
 pub struct Tuning {
-    /// Batches evict by themselves only with this many evictable keys per store. With fewer, the batches under way could run out of victims.
+    /// A batch of pipelined writes evicts keys while it runs only if each store has at least this many evictable keys.
+    /// With fewer, the running batches could run out of keys to evict.
     pub fewest_evictable_keys: u64,
-    /// The least cost of a part that is sent to an owner which accepts no connections, and so has nothing else to do.
+    /// The minimum estimated cost at which requests are sent to a compute-only shard. Such a shard accepts no
+    /// connections, and so has nothing else to do.
     pub compute_only_cost: usize,
-    /// Whether a pipeline of any length becomes a batch if its first key belongs to such an owner.
+    /// Whether a pipeline of any length becomes a batch if its first key belongs to a compute-only shard.
     pub always_batches_for_compute_only: bool,
     /// How many bytes of writes the backlog reserves for a replica that is in a full sync.
     pub sync_reserve_bytes: usize,
@@ -69,7 +71,7 @@ impl Default for Tuning {
 /// The node's identity and limits in replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationConfig {
-    /// This node's name among replicas: 1 to 64 visible ASCII characters, no other node's.
+    /// This node's unique name among replicas: 1 to 64 visible ASCII characters.
     pub replica_id: String,
     /// The id under which this run adds to the replication history if it starts as a primary. It is random, and the
     /// same for all shards.
@@ -78,7 +80,7 @@ pub struct ReplicationConfig {
     pub held_bytes: Option<usize>,
 }
 
-/// What a member is told at its start.
+/// The startup configuration of a member of a group that elects its primary.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberConfig {
     /// The stored ballot ([`read_ballot`](crate::election::read_ballot)).
@@ -101,7 +103,7 @@ impl MemberConfig {
     }
 }
 
-/// What a member with scopes is told at its start.
+/// The startup configuration of a member of a group with scopes (key prefixes that each have their own writer).
 #[derive(Clone, Debug)]
 pub struct ScopesConfig {
     /// The stored state of the scopes ([`read_scopes`](crate::scopes::read_scopes)).

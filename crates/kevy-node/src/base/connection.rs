@@ -5,8 +5,8 @@ use core::net::IpAddr;
 use kevy_proto::ids::ShardId;
 use std::collections::{BTreeSet, VecDeque};
 
-/// The place of a connection in its shard's tables. A slot is used again after its connection was closed, but not within
-/// the same turn; [`ConnectionId`](kevy_proto::ids::ConnectionId) tells connections of one slot apart.
+/// The index of a connection in its shard's tables. A slot is reused after its connection has closed, but not within the same event-loop
+/// turn. [`ConnectionId`](kevy_proto::ids::ConnectionId) distinguishes the successive connections of one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(pub u32);
 
@@ -20,18 +20,17 @@ impl Slot {
 /// The kind of listener that accepted a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionKind {
-    /// The main port: every command from every client, never `-MOVED` .
+    /// The main port, which serves all keys and never replies `-MOVED`.
     Main,
-    /// The port of one shard in cluster mode: keys of other shards get `-MOVED` .
+    /// The port of one shard in cluster mode. Keys of other shards get `-MOVED`.
     Shard(ShardId),
-    /// The Unix socket: as the main port.
+    /// The Unix socket, which behaves like the main port.
     Unix,
     /// The shard's replication port: a replica asks for the shard's log.
     Replication,
     /// The port for election messages from other members. Shard 0 serves it.
     Election,
-    /// An outgoing connection: the shard asked for it by
-    /// [`Transport::connect`](crate::host::Transport::connect), with this number.
+    /// An outgoing connection, with the number that the shard passed to [`Transport::connect`](crate::host::Transport::connect).
     Upstream(u64),
 }
 
@@ -45,7 +44,7 @@ impl ConnectionKind {
     }
 }
 
-/// What is known of a connection when it is accepted or made.
+/// The kind and addresses of a new connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// The kind of listener that accepted the connection.
@@ -56,12 +55,13 @@ pub struct Peer {
     pub local_address: String,
     /// The IP the client connected to: what `-MOVED` and `CLUSTER SLOTS` advertise by default. None on a Unix socket.
     pub local_ip: Option<IpAddr>,
-    /// Connections of clients of the whole process, this one included: for `maxclients`. 0 for a connection that is no
-    /// client's ([`ConnectionKind::is_for_clients`]), `usize::MAX` for one that the host has no room for.
+    /// The number of client connections in the process, including this one, for the `maxclients` check. It is 0 if this is not a client
+    /// connection ([`ConnectionKind::is_for_clients`]), and `usize::MAX` if the host has no capacity for it.
     pub connected_total: usize,
 }
 
-/// Connections that the host has to serve. Each is in a queue at most once a turn, so their number bounds the queues.
+/// Queues of connections that the host has to write, close or read. A connection enters a queue at most once per turn,
+/// so the number of connections bounds the queues.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
     with_output: VecDeque<Slot>,
@@ -77,7 +77,7 @@ pub(crate) struct Sockets {
 }
 
 impl Sockets {
-    /// The connection has output to send.
+    /// Tells the host that the connection has output to send.
     #[inline]
     pub(crate) fn announce(&mut self, slot: Slot) {
         self.with_output.push_back(slot);
@@ -87,7 +87,7 @@ impl Sockets {
         self.to_close.push_back(slot);
     }
 
-    /// A client's connection that is about to be closed goes to shard `to` instead, as a link of a replica.
+    /// Hands a closing client connection to shard `to`, where it stays open as a replication link.
     pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
         let door = ConnectionKind::Replication;
         self.passed.push((slot, to, Peer { door, ..peer }));
@@ -112,7 +112,7 @@ impl Sockets {
         self.stopper.take_if(|stopper| *stopper == slot).is_some()
     }
 
-    /// The connection was not read for a while, and is to be read again.
+    /// Asks the host to resume reading from a paused connection.
     pub(crate) fn read_again(&mut self, slot: Slot) {
         if self.is_readable.insert(slot.0) {
             self.readable.push_back(slot);

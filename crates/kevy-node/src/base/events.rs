@@ -16,7 +16,7 @@ pub enum NodeEvent<'a> {
     Source(&'a SourceEvent),
     /// An effect on the replica's side of a replication stream, before it is carried out.
     Sink(&'a SinkEffect),
-    /// This member began to move a scope to that member.
+    /// This member began to move the scope to the given member.
     MoveBegan(ScopeIndex, NodeId),
     /// Any other event of a member with scopes.
     Member(&'a kevy_member::Notice),
@@ -28,24 +28,24 @@ pub enum NodeEvent<'a> {
     SnapshotInstalled,
     /// A request of the client with this name was refused.
     Refused(&'a [u8]),
-    /// `SCOPE TAKEOVER` has declared a copy complete that was loading.
+    /// `SCOPE TAKEOVER` has forced a partially synced copy of a scope to count as complete.
     MixedCopyForced,
     /// A replica that had stopped serving reads for a full sync serves them again.
     Shown,
-    /// A sync has set the old copy aside.
+    /// A full sync has kept the replica's old data files instead of deleting them.
     SetAside,
     /// The scrub has found a damaged file.
     DamageFound,
-    /// A part of a segment was read for a replica that is behind the entries in memory.
+    /// A range of a log segment was read for a replica that needs entries which are no longer in memory.
     BacklogRead {
-        /// The part was missing or damaged.
+        /// The range was missing or damaged.
         has_failed: bool,
     },
     /// A snapshot was written to disk.
     SnapshotSaved,
     /// A step of a snapshot has left a collection partly written.
     SnapshotInPieces,
-    /// The value of a `RENAME` is in the log.
+    /// The large value of a `RENAME` has been logged under a hidden staging key.
     RenameStaged,
     /// Recovery found a partial frame at the end of the log.
     TornTail,

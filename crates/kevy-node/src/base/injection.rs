@@ -1,4 +1,4 @@
-//! What a simulation injects: contended latches, a listener for events, and deliberate mistakes that show that its checks would find them.
+//! Hooks for the simulator: contended latches, an event listener, and deliberate bugs that prove that its checks work.
 
 use super::events::NodeEvent;
 use super::{Env, Mutation};
@@ -41,14 +41,15 @@ impl Injection {
         self
     }
 
-    /// Lets a replica ask for values in place of derived effects, as the reader of a view does.
+    /// Makes a replica ask its primary for the resulting values instead of commands to recompute, as the reader of a
+    /// single shard's stream does.
     #[must_use]
     pub fn needing_values(mut self, needs_values: bool) -> Self {
         self.needs_values = needs_values;
         self
     }
 
-    /// Lets values count as large from this size on, if there is one.
+    /// Overrides the size at which a value counts as large.
     #[must_use]
     pub fn with_large_value_bytes(mut self, bytes: Option<usize>) -> Self {
         self.large_value_bytes = bytes;
@@ -80,7 +81,7 @@ impl Env {
                 .is_some_and(|ask| ask(stores))
     }
 
-    /// Whether a simulation wants a batch made of requests that are too few to be worth one.
+    /// Whether the simulator forces requests into a batch even though there are too few for batching to pay off.
     #[inline]
     pub(crate) fn forces_batch(&mut self) -> bool {
         self.is_contended(&[])

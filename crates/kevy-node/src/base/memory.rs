@@ -1,4 +1,4 @@
-//! What a node knows of its group, or of the one that it follows, on all shards.
+//! State that all shards share about the group that this node is a member of, or follows as a replica.
 
 use kevy_log::{Disk, DiskAction};
 use kevy_member::KeepAlives;
@@ -19,13 +19,13 @@ const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(5);
 /// The stored group identity, which every shard needs before it connects to a peer. The default describes an empty directory.
 #[derive(Clone, Debug, Default)]
 pub struct GroupMemory {
-    /// On a member: the addresses with which it last ran.
+    /// On a member: the `peers` setting of its last run.
     pub(super) former_peers: String,
-    /// On an outside replica: the group that it follows.
+    /// On a replica that is not a member: the group that it follows.
     followed: Option<Addressee>,
     /// On a member: its last run had scopes.
     pub(super) had_scopes: bool,
-    /// On a member: whose directory this is.
+    /// On a member: the id of the member that owns the data directory.
     owner: Option<NodeId>,
 }
 
@@ -58,14 +58,14 @@ pub(crate) struct SharedGroup {
     owner: Option<NodeId>,
     /// The last Redis that was refused as a replica, and when.
     refused_redis: Mutex<Option<(String, Instant)>>,
-    /// How many shards cannot write their logs. Each counts itself.
+    /// The number of shards that have reported an unhealthy disk.
     pub(super) unhealthy_disks: AtomicU16,
-    /// This member does not vote yet, because it has lost its copy or may have.
+    /// This member does not vote yet, because it may have lost its data.
     pub(super) needs_resync: AtomicBool,
     pub(super) keep_alives: Arc<KeepAlives>,
 }
 
-/// Whom an outside replica follows.
+/// The group and primary that a non-member replica follows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Followed {
     /// The group, as stored in the data directory.
@@ -94,7 +94,7 @@ impl SharedGroup {
 }
 
 impl super::Env {
-    /// The member whose directory this was at the start.
+    /// The member that owned the data directory at startup.
     pub(crate) fn directory_owner(&self) -> Option<NodeId> {
         self.group.owner
     }
@@ -103,7 +103,7 @@ impl super::Env {
         *self.group.refused_redis.lock() = Some((address, self.now.monotonic));
     }
 
-    /// The address of a Redis that tries in vain to follow this server.
+    /// The address of a Redis server whose attempt to replicate from this server was recently refused.
     pub(crate) fn refused_redis(&self) -> Option<String> {
         let (address, at) = self.group.refused_redis.lock().clone()?;
         (self.now.monotonic < at + REFUSAL_SHOWN_FOR).then_some(address)

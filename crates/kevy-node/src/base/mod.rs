@@ -1,4 +1,4 @@
-//! What every part of a shard may use: its identity, settings, clocks and random numbers, and the queues towards the host.
+//! State that every component of a shard may use: its identity, settings, clocks and random numbers, and the queues to the host.
 
 mod config;
 mod connection;
@@ -46,10 +46,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use time::Time;
 
-/// Identifies a waiting client request by its shard and its question id.
+/// Identifies a client request that awaits an answer, by the client's shard and the id of the cross-shard request.
 pub(crate) type Caller = (ShardId, TransactionId);
 
-/// What a part of the shard answers a [`Caller`].
+/// A component's answer to a [`Caller`].
 #[derive(Debug)]
 pub(crate) enum Reply {
     Done,
@@ -69,12 +69,12 @@ impl From<Result<(), ErrorReply>> for Reply {
 #[derive(Debug)]
 pub(crate) struct Env {
     config: ShardConfig,
-    /// The settings in force here: those of the start, changed by `CONFIG SET`.
+    /// This shard's current settings, including changes by `CONFIG SET`.
     settings: Settings,
     /// The newest settings of the process. `CONFIG SET` changes them, and then tells each shard to take a copy.
     shared_settings: Arc<Mutex<Settings>>,
     group: Arc<SharedGroup>,
-    /// `[cluster] peers`, and the members that it is about to remove.
+    /// The members in `[cluster] peers`, and former members whose removal is still pending.
     membership: Option<Membership>,
     commit: &'static str,
     map: SlotMap,
@@ -83,7 +83,7 @@ pub(crate) struct Env {
     /// `adaptive-shards`.
     is_adaptive: bool,
     spread: Spread,
-    /// Set if several members write, by prefixes.
+    /// Maps key prefixes to the members that write them. Set only if scopes are configured.
     router: Option<Arc<Router>>,
     /// The clock reading of the current turn.
     now: Now,
@@ -91,14 +91,14 @@ pub(crate) struct Env {
     rng: Rng,
     last_transaction: u64,
     sockets: Sockets,
-    /// Shards that have to take a turn, each at most once.
+    /// The shards to wake, without duplicates.
     wakes: Vec<ShardId>,
     fit_clients: Option<FitClients>,
     injection: Injection,
-    /// Why the shard cannot go on.
+    /// The fatal error that stops the shard, if any.
     failure: Option<String>,
     had_scopes: bool,
-    /// On shard 0: some shard has had no turn for too long.
+    /// On shard 0: some shard's event loop has been blocked for too long.
     is_stuck: bool,
 }
 
@@ -196,7 +196,7 @@ impl Env {
         self.group.followed.lock()
     }
 
-    /// Whether a refused handshake is to be logged: each message once a minute, by one shard.
+    /// Whether to log a refused handshake. Each message is logged at most once a minute across all shards.
     pub(crate) fn logs_refusal(&self, message: &impl ToString) -> bool {
         self.group
             .refusals
@@ -215,6 +215,7 @@ impl Env {
 
     /// Records that this shard's disk has become unhealthy, or has recovered.
     pub(crate) fn count_unhealthy_disk(&self, is_unhealthy: bool) {
+        // The addition wraps, so adding `u16::MAX` subtracts one.
         let change = if is_unhealthy { 1 } else { u16::MAX };
         self.group
             .unhealthy_disks
@@ -254,13 +255,12 @@ impl Env {
         }
     }
 
-    /// Names `member` of this node's group, or any member, in handshakes; none until the group has
-    /// an id.
+    /// The name by which a handshake addresses `member`, or any member of this node's group. `None` until the group has an id.
     pub(crate) fn addressee(&self, member: Option<NodeId>) -> Option<Addressee> {
         Some(Addressee::new(*self.group.id.get()?, member))
     }
 
-    /// Names this node in handshakes; none until the group has an id.
+    /// The name of this node in handshakes. `None` until the group has an id.
     pub(crate) fn identity(&self) -> Option<Addressee> {
         self.addressee(Some(self.membership()?.own().id))
     }
@@ -314,7 +314,7 @@ impl Env {
         self.config.election.is_some()
     }
 
-    /// Whether several members write, by prefixes.
+    /// Whether scopes are configured, so that each key prefix has its own writer.
     #[inline]
     pub(crate) fn has_scopes(&self) -> bool {
         self.router.is_some()
@@ -336,7 +336,7 @@ impl Env {
         &mut self.rng
     }
 
-    /// Returns an id for a cross-shard question or claim that is unique within the process.
+    /// Returns an id for a cross-shard request or a store lock. It is unique within the process.
     pub(crate) fn new_transaction_id(&mut self) -> TransactionId {
         self.last_transaction += 1;
         TransactionId {
@@ -350,7 +350,7 @@ impl Env {
         &mut self.sockets
     }
 
-    /// Makes a shard take a turn and look at the replies that it holds back. It may be this one.
+    /// Wakes a shard, possibly this one, so that it rechecks the replies that it is holding back.
     pub(crate) fn wake(&mut self, shard: ShardId) {
         if !self.wakes.contains(&shard) {
             self.wakes.push(shard);
@@ -375,7 +375,7 @@ impl Env {
         self.fit_clients = fit;
     }
 
-    /// The shard cannot go on: the process stops with this error.
+    /// Records a fatal error, which stops the process.
     pub(crate) fn fail(&mut self, reason: String) {
         self.failure = Some(reason);
     }

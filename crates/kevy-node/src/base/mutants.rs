@@ -10,27 +10,27 @@ use super::Env;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mutation {
-    /// A session goes on while one of its commands is on its way to another shard.
+    /// A session runs its next command while an earlier one is still on its way to another shard.
     ReorderedPipeline,
     /// A script fails at the first key in a store that it has not latched, and keeps its writes.
     HalfRunScript,
-    /// A write in parts skips the keys of all stores but the first.
+    /// A multi-key write that spans several stores changes only the keys of the first store.
     PartialWrite,
-    /// Entries that a command borrowed from other stores do not go back.
+    /// Keys that a command borrowed from other stores are not returned.
     LostEntries,
     /// Under `always` a reply does not wait until its frame is durable.
     ReplyBeforeSync,
     /// Under `everysec` and `no` a reply does not wait until the kernel has its entry.
     ReplyBeforeWrite,
-    /// A unit commits in an epoch that its shard has read before it had its latches.
+    /// A command commits in a log epoch that its shard read before it latched the stores.
     EarlyEpoch,
     /// A replica skips `SWAPDB`.
     SkippedSwap,
     /// A replica does not keep its old copy during a resync.
     NoCheckpoint,
-    /// A primary shows writes that it gave up on, although no majority has them.
+    /// A primary lets clients read writes that timed out waiting for replicas, although no majority has them.
     ShownAbandoned,
-    /// A member tells clients of the first primary that it has known, whoever follows.
+    /// A member keeps reporting its first primary to clients after a failover.
     StaleDiscovery,
     /// A forwarded request whose connection is lost is answered as if it had not been sent.
     RefusedUnknown,
@@ -48,41 +48,41 @@ pub enum Mutation {
     RepeatedPublication,
     /// A primary does not send the last message of a batch to its replicas.
     LostPublication,
-    /// A sorted set is renamed without what was added to it while it was staged.
+    /// `RENAME` of a large sorted set loses the members that were added while the set was being logged in chunks.
     UnstagedChanges,
-    /// A backup begins in each store only when its walk comes there.
+    /// A backup snapshots each store only when it reaches that store, instead of all stores at one instant.
     StaggeredDump,
-    /// A cut for replicas of Redis sometimes leaves out the last commits of one store.
+    /// A chunk of the stream for Redis replicas sometimes omits the latest commits of one store.
     UnevenCut,
     /// The fast path runs writes as if no client watched or waited for keys.
     UnobservedWrite,
     /// A replica counts but skips the entry that exceeds its budget for a turn.
     OverdrawnBudget,
-    /// A unit does not run the parts that are queued for its stores first.
+    /// A command overtakes the batched requests that are already queued for its stores.
     HalfVisibleBatch,
-    /// Every other store runs its newest part first.
+    /// Every second store runs its queued batches in reverse order.
     OppositeOrders,
     /// A replica applies one store's share of each batch with the next batch.
     ShardAhead,
-    /// A frame ends between the stores of a unit.
+    /// The writes of one atomic operation on several stores are split across two log frames.
     SplitUnit,
-    /// A batch pins no epoch, so each of its parts commits in the one that is open then.
+    /// A batch does not keep one log epoch open, so its writes to different stores may commit in different epochs.
     UngroupedPipeline,
     /// A failing disk is reported as a syntax error.
     WrongRefusal,
-    /// A member takes election messages from another group.
+    /// A member accepts election messages from another group.
     AdmittedStranger,
     /// A full sync deletes writes that its source never had.
     DiscardedCopy,
-    /// A member keeps its role with a sick disk or a stuck shard.
+    /// A member keeps its role despite a failing disk or a stuck shard.
     IgnoredSickness,
     /// No key is evicted.
     NeverEvicts,
     /// A `volatile-` policy evicts keys without a deadline.
     EvictsAnyKey,
-    /// An eviction has no effect for the log and the replicas.
+    /// An eviction is neither logged nor replicated.
     UnloggedEviction,
-    /// A client that has read a key is not told of its change.
+    /// A tracking client gets no invalidation when a key that it has read changes.
     SkippedInvalidation,
     /// A restart loads only the first version of a function library.
     StaleLibrary,
@@ -92,19 +92,19 @@ pub enum Mutation {
     MissedWakeUp,
     /// A session that moves to another shard loses its unsent replies.
     LostInMove,
-    /// A session that moves gets its first unsent line last.
+    /// When a session moves to another shard, its first unsent line is sent last.
     ReorderedInMove,
-    /// The replies of a session that moves no longer wait for the log.
+    /// When a session moves to another shard, its replies no longer wait for the log.
     UngatedInMove,
-    /// Mail for a session that has moved goes to the shard that accepted it.
+    /// Messages for a session that has moved go to the shard that first accepted it.
     StaleAddress,
-    /// A session moves while the shards are asked about their clients.
+    /// A session moves to another shard while a command such as `CLIENT LIST` is querying all shards.
     MoveDuringQuestion,
-    /// The mail of a batch is posted part by part, not in the order of the requests.
+    /// The messages that a batch produces for other sessions are delivered store by store, not in request order.
     UnsortedMail,
-    /// The mail of a unit does not wait for that of earlier batches.
+    /// The messages that a command produces for other sessions overtake those of earlier batches.
     OvertakingMail,
-    /// The reply to a listener does not wait for the mail of earlier batches.
+    /// A reply to a client overtakes the messages that earlier batches produced for that client.
     UnfencedReply,
 }
 

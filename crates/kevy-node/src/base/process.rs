@@ -6,7 +6,7 @@ use kevy_proto::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the host knows of the process, for `INFO server`.
+/// Details of the process, for `INFO server`.
 #[derive(Clone, Debug, Default)]
 pub struct Process {
     /// Process id.
@@ -15,7 +15,7 @@ pub struct Process {
     pub run_id: String,
     /// Operating system, release and machine.
     pub os: String,
-    /// How connections are watched.
+    /// The name of the I/O multiplexing API.
     pub multiplexing_api: String,
     /// Path of the program.
     pub executable: String,
@@ -23,13 +23,13 @@ pub struct Process {
     pub config_file: String,
     /// Reads the monotonic clock to time commands. A simulation has none, so its commands take no time.
     pub fine_clock: Option<fn() -> Instant>,
-    /// Stops the calling shard for a while (`DEBUG SLEEP`). Without it nobody sleeps.
+    /// Blocks the calling shard for `DEBUG SLEEP`. Without this hook the command returns at once.
     pub sleep: Option<fn(Duration)>,
-    /// Replaces the configuration file by this text, whole or not at all (`CONFIG REWRITE`).
+    /// Rewrites the configuration file atomically (`CONFIG REWRITE`).
     pub rewrite_config: Option<RewriteConfig>,
-    /// What the operating system counts of the process (`INFO memory`, `INFO cpu`).
+    /// Reads the resource usage of the process (`INFO memory`, `INFO cpu`).
     pub usage: Option<fn() -> Usage>,
-    /// Resident memory without the code when nothing had been asked of the process yet, in bytes.
+    /// Resident memory at startup, excluding the program's code, in bytes.
     pub startup_bytes: u64,
     /// Changes how much is logged (`CONFIG SET loglevel`).
     pub set_log_level: Option<fn(LogLevel)>,
@@ -37,22 +37,22 @@ pub struct Process {
     pub scripts: Arc<ScriptSignals>,
 }
 
-/// Reads the configuration file, hands its text to the function and replaces it by what comes back, so that after
-/// a crash either the old or the new text is there.
+/// Reads the configuration file, passes its text to `edit`, and replaces the file with the result. After a crash the
+/// file has either the old or the new text.
 ///
-/// Errors: what the function or the system says; the old text then still stands.
+/// If `edit` or the file system fails, the error is returned and the file is unchanged.
 pub type RewriteConfig =
     fn(path: &str, edit: &dyn Fn(&str) -> Result<String, String>) -> std::io::Result<()>;
 
-/// What the operating system counts of the process. Zero where it does not say.
+/// The resource usage of the process. A field is zero if the operating system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Memory that is resident, in bytes.
     pub resident_bytes: u64,
     /// Memory of the machine, in bytes.
     pub machine_bytes: u64,
-    /// Time spent in the process itself, in microseconds.
+    /// User CPU time, in microseconds.
     pub user_micros: u64,
-    /// Time that the kernel spent for it, in microseconds.
+    /// System CPU time, in microseconds.
     pub system_micros: u64,
 }

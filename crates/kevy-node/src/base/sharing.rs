@@ -4,15 +4,15 @@
 /// A kind of access to memory that several shards write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sharing {
-    /// The permit was taken by one shard alone.
+    /// A shard took the process-wide permit lock exclusively.
     PermitLocks,
     LogLocks,
     TicketLocks,
-    /// A counter of the whole process was written: the pins of an epoch, the list of lanes with commits, or the used memory.
+    /// A process-wide variable was written: the pin count of a log epoch, the list of stores with unlogged commits, or the used memory.
     CounterWrites,
     /// A shard has latched another shard's store.
     ForeignLatches,
-    /// A part was queued for another shard's store.
+    /// Batched requests were queued for another shard's store.
     QueuedParts,
     /// A message was sent to another shard, which wakes it if it sleeps.
     Messages,

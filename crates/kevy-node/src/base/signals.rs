@@ -1,6 +1,6 @@
-//! Which scripts are slow, for all shards of the process: while one is, other clients are told so, and one of them may end it.
+//! The process-wide registry of slow scripts. While a script is slow, other clients get `-BUSY` and may kill it.
 //!
-//! A shard at work on a script hears nothing, not even messages of other shards; so this little is shared memory.
+//! A shard that is running a script receives no messages from other shards, so this state is in shared memory.
 
 use kevy_proto::ids::ShardId;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A script that is slow.
+/// A script that has exceeded its time limit and is still running.
 #[derive(Clone, Debug)]
 pub struct SlowScript {
     /// The function's name, or the digest.
@@ -19,7 +19,7 @@ pub struct SlowScript {
     pub request: Vec<Vec<u8>>,
     /// For how long it has run.
     pub elapsed: Duration,
-    /// Whether the script has carried out a command that writes: it cannot be ended then.
+    /// Whether the script has run a write command, after which it cannot be killed.
     pub has_written: bool,
     /// Whether the script was asked to stop.
     pub is_killed: bool,
@@ -30,7 +30,7 @@ pub struct SlowScript {
 pub struct ScriptSignals {
     /// The number of slow scripts.
     slow: AtomicUsize,
-    /// The process is to stop.
+    /// The process is shutting down.
     is_stopping: AtomicBool,
     by_shard: Mutex<BTreeMap<ShardId, SlowScript>>,
 }
@@ -54,7 +54,7 @@ impl ScriptSignals {
         self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a script is slow.
+    /// Whether any shard is running a slow script.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         self.slow.load(Ordering::Relaxed) > 0
@@ -73,19 +73,19 @@ impl ScriptSignals {
         is_killed
     }
 
-    /// Says that `shard`'s script is over.
+    /// Removes the entry of `shard`, whose script has ended.
     pub(crate) fn forget(&self, shard: ShardId) {
         let mut scripts = self.scripts();
         scripts.remove(&shard);
         self.slow.store(scripts.len(), Ordering::Relaxed);
     }
 
-    /// A script that is slow.
+    /// Returns one of the slow scripts, if there are any.
     pub(crate) fn first(&self) -> Option<SlowScript> {
         self.scripts().values().next().cloned()
     }
 
-    /// Ends scripts, or functions, that are slow and have not written.
+    /// Kills the first slow script that has not written. With `functions` it kills a function instead.
     pub(crate) fn kill(&self, functions: bool) -> Kill {
         let mut scripts = self.scripts();
         let mut outcome = Kill::NotBusy;

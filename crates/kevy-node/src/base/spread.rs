@@ -1,24 +1,24 @@
-//! What a shard and its host tell each other about the spread of connections over shards (decision 0028).
+//! The data that a shard and its host exchange to distribute connections over shards (decision 0028).
 
 use super::Env;
 use kevy_proto::ids::ShardId;
 
-/// What a shard tells its host after each turn.
+/// The load that a shard reports to its host after each turn.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// The commands that the shard has counted. `CONFIG RESETSTAT` sets the number back.
+    /// The number of commands that the shard has processed. `CONFIG RESETSTAT` resets it.
     pub commands: u64,
     /// Why connections must be spread evenly whatever the load, if they must.
     pub fixed_by: Option<&'static str>,
 }
 
-/// What the host has decided.
+/// The host's decision on which shards serve connections.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spread {
-    /// The number of active shards, counted from shard 0. The others sleep, and active shards run
-    /// their keys under the latch.
+    /// The number of active shards, counted from shard 0. The other shards sleep, and active shards latch their stores
+    /// to serve their keys.
     pub active_shards: u16,
     /// Why that many are active, in one word for `INFO`.
     pub reason: &'static str,
@@ -27,7 +27,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// The spread on a host that moves no connections.
+    /// Makes all shards active, for a host that never moves connections.
     pub(super) fn over_all(shards: u16) -> Self {
         Self {
             active_shards: shards,
@@ -59,7 +59,7 @@ impl Env {
         if !self.is_adaptive {
             return Some("fixed");
         }
-        // A client's links to other members belong to its shard, so such a client could never leave a saturated shard.
+        // A client's forwarding connections belong to its shard, so the client could never be moved off a saturated shard.
         self.settings.cluster.forward.then_some("forwarding")
     }
 }

@@ -1,4 +1,4 @@
-//! The clocks of a shard, and leases on them.
+//! The clocks of a shard, and the primary's write lease.
 
 use super::Env;
 use kevy_proto::time::{Instant, Now, UnixMillis};
@@ -7,13 +7,13 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A longer time between two readings of the clock is a stall: even an idle shard takes a turn every second.
+/// A longer gap between two clock readings counts as a stall, since even an idle shard wakes every second.
 const STALL: Duration = Duration::from_millis(1500);
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// Reads the clocks.
 pub trait Clock {
-    /// Both clocks, now. Called a few times a turn.
+    /// Reads the monotonic clock and the wall clock. Called a few times per turn.
     fn now(&self) -> Now;
 
     /// The wall clock in microseconds since 1970, for `TIME`.
@@ -45,13 +45,13 @@ impl Lease {
         }
     }
 
-    /// As [`Lease::covers`], by a fresh reading of the clock: the shard may have stood still since its turn began.
+    /// Like [`Lease::covers`], but reads the clock again, because the shard may have stalled since its turn began.
     pub(crate) fn holds(self, env: &Env) -> bool {
         self == Self::Unlimited || self.covers(env.clock())
     }
 }
 
-/// The host's clock, if the driver has lent it, and the last reading of the wall clock.
+/// The host's clock, if one was set, and state derived from its last readings.
 #[derive(Default)]
 pub(super) struct Time {
     clock: Option<Rc<RefCell<dyn Clock>>>,
@@ -60,7 +60,7 @@ pub(super) struct Time {
     stall: (Instant, Duration),
     /// The offset that aligns the millisecond boundaries of the monotonic clock with those of the wall clock.
     phase_nanos: u64,
-    /// When the wall clock leaves the millisecond of its last reading.
+    /// The instant at which the wall clock ticks to the millisecond after its last reading.
     outdated_at: Instant,
     /// When the turn began, or last had to wait for a latch.
     working_since: Instant,
@@ -106,7 +106,7 @@ impl Env {
         self.clock().saturating_since(self.time.working_since)
     }
 
-    /// The time at this very moment, where the host has a clock for that.
+    /// Reads the monotonic clock. Falls back to the time of the current turn if the host has no fine clock.
     pub(crate) fn clock(&self) -> Instant {
         let read = self.config.process.fine_clock;
         read.map_or(self.now.monotonic, |read| read())
@@ -118,7 +118,7 @@ impl Env {
         clock.map_or(self.now.unix.0 * 1000, |clock| clock.borrow().unix_micros())
     }
 
-    /// Takes a reading of the clocks. Returns the wall clock of the reading before.
+    /// Stores a new clock reading, and returns the previous wall-clock time.
     pub(crate) fn set_now(&mut self, now: Now) -> UnixMillis {
         let before = std::mem::replace(&mut self.now, now).monotonic;
         if before + STALL < now.monotonic {
@@ -130,12 +130,12 @@ impl Env {
         std::mem::replace(&mut self.time.last_unix, now.unix)
     }
 
-    /// Whether the last reading of the clocks has ended a stall.
+    /// Whether the shard stalled between its last two clock readings.
     pub(crate) fn has_just_stalled(&self) -> bool {
         self.time.stall.0 == self.now.monotonic
     }
 
-    /// `min_replicas_max_lag_ms`, plus a recent stall: a slow command here is no lag of the replicas.
+    /// Returns `min_replicas_max_lag_ms`, extended by a recent stall, so that a slow local command does not count as replica lag.
     pub(crate) fn max_lag(&self) -> Duration {
         let lag = Duration::from_millis(self.settings.replication.min_replicas_max_lag_ms);
         let (end, length) = self.time.stall;
@@ -156,13 +156,13 @@ impl Env {
         }
     }
 
-    /// Sets the wall clock at which the next unit runs.
+    /// Sets the wall-clock time that the next command, transaction or script sees.
     #[inline]
     pub(crate) fn set_unix(&mut self, unix: UnixMillis) {
         self.now.unix = unix;
     }
 
-    /// A fresh reading of both clocks, if the driver has lent them.
+    /// Reads both clocks, if the host has set a clock.
     pub(crate) fn read_clocks(&self) -> Option<Now> {
         self.time.clock.as_ref().map(|clock| clock.borrow().now())
     }

@@ -34,7 +34,7 @@ impl Log {
         Some(self.journal.stream_position()?.offset)
     }
 
-    /// How many entries the stream has not taken yet.
+    /// The number of logged entries that have not been passed to replication yet.
     pub(crate) fn unstreamed_entries(&self) -> u64 {
         self.appended.len() as u64
     }
@@ -48,7 +48,8 @@ impl Log {
         self.journal.forget_backlog_before(position);
     }
 
-    /// A standalone server without a stream keeps a backlog only while a replica of its last run could resume. The cron calls this.
+    /// Trims the backlog of a standalone server, and drops it once no replica of the previous run could resume from it.
+    /// The cron calls this.
     pub(crate) fn trim_unstreamed_backlog(&mut self, env: &Env) {
         if self.is_streamed || !self.is_serving {
             return;
@@ -59,7 +60,7 @@ impl Log {
         }
     }
 
-    /// Whether the backlog no longer reaches back to where this node began to write.
+    /// Whether the backlog has lost the first entry that this node wrote as primary, so that earlier replicas cannot resume.
     pub(crate) fn has_outrun_earlier_replicas(&self) -> bool {
         let Some(position) = self.journal.stream_position() else {
             return false;
@@ -75,7 +76,7 @@ impl Log {
 }
 
 impl Durability {
-    /// Locks the log if a read of the backlog may begin. The scrub and a reload use the same task.
+    /// Locks the log if a backlog read may begin. The scrub and `DEBUG RELOAD` share its disk task, so neither may be running.
     pub(crate) fn log_for_backlog(&self) -> Option<LogGuard<'_>> {
         let is_free = !self.is_reading_backlog && !self.is_scrubbing();
         is_free.then(|| self.own_log().filter(|log| !log.is_reloading()))?

@@ -1,4 +1,4 @@
-//! Dumps on their way to clients that have sent `SYNC` or `PSYNC`. A client sets the pace of its own, and holds up nothing else.
+//! Sends RDB dumps to clients that have sent `SYNC` or `PSYNC`. Each dump proceeds as fast as its client reads, and blocks nothing else.
 
 use super::Durability;
 use super::dump::{Dump, Outrun, WAITING_BYTES};
@@ -16,17 +16,17 @@ const BACKUPS_MAX: usize = 4;
 /// How long a client may read nothing: Redis's default `repl-timeout`.
 const STALL_MAX: Duration = Duration::from_mins(1);
 
-/// One backup.
+/// An RDB dump that is being sent to a client.
 #[derive(Debug)]
 pub(super) struct Backup {
     connection: ConnectionId,
     slot: Slot,
     dump: Dump,
-    /// What follows the last byte of the file.
+    /// The EOF marker that is sent after the last byte of the file.
     mark: String,
     /// The file so far, while it is held back for a client that expects its length first.
     held: Option<Held>,
-    /// How much output the session had when it was last seen to read, and when that was.
+    /// The size of the session's pending output when the client last made progress, and the time of that.
     last_read: (usize, Instant),
     /// Counts this backup towards the limit of the process.
     _permit: Arc<()>,
@@ -39,7 +39,7 @@ struct Held {
 }
 
 impl Durability {
-    /// Whether another backup may begin. The permit is held.
+    /// Whether another backup may begin. The caller holds the process-wide permit lock.
     pub(crate) fn has_room_for_backup(&self) -> bool {
         Arc::strong_count(&self.shared.backup_permits) <= BACKUPS_MAX
     }
@@ -50,7 +50,8 @@ impl Durability {
         let mut random = || env.rng().next_u64();
         let mark = format!("{:016x}{:016x}{:08x}", random(), random(), random() as u32);
         let held = (!session.sync.knows_mark).then(Held::default);
-        // Clients skip the empty line. It waits at the reply gate, and so keeps the file behind it from leaving early.
+        // Clients skip the empty line. It is held like a reply until the dumped writes are safe, so the file after it
+        // cannot be sent too early.
         let header = if held.is_some() {
             "\n".into()
         } else {
@@ -104,7 +105,8 @@ impl Durability {
         failed
     }
 
-    /// When [`Durability::drive_backups`] is due. A client that reads wakes the shard.
+    /// When [`Durability::drive_backups`] is next due. Clients with full output buffers are ignored, because they wake
+    /// the shard when they read.
     pub(crate) fn backups_deadline(&self, clients: &Clients) -> Option<Instant> {
         let has_room = |backup: &&Backup| clients.session(backup.slot).is_none_or(has_room);
         let with_room = self.backups.iter().filter(has_room);

@@ -1,6 +1,6 @@
-//! The keys of all stores and the libraries of functions at one moment, as the bytes of an RDB file.
+//! Produces a point-in-time RDB file of all keys and function libraries.
 //!
-//! It begins with every store latched. Then one shard walks over all stores in turn, a few keys under each latch.
+//! A dump begins with every store latched. One shard then scans the stores in turn, a few keys at a time under the store's latch.
 
 use crate::base::{Env, Mutation};
 use crate::scripting::Scripts;
@@ -12,7 +12,7 @@ use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// How many bytes may wait for the reader before the walk pauses.
+/// The dump pauses once this many bytes are waiting to be sent.
 pub(super) const WAITING_BYTES: usize = 1024 * 1024;
 /// How long a dump runs in each turn. If turns are long anyway, it gets a bounded share of the time since its last step.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
@@ -20,20 +20,21 @@ const SHARE_OF_TIME: u32 = 4;
 const LONGEST_TIME_PER_TURN: Duration = Duration::from_millis(3);
 /// How many steps a turn takes at most.
 const STEPS_PER_TURN: usize = 128;
-/// How long the walk rests when a slow script keeps a store.
+/// How long the dump waits before it retries a store that a slow script has latched.
 const REST: Duration = Duration::from_millis(5);
 
-/// What a dump is to hold.
+/// The contents and format of a dump.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DumpOptions {
     pub(crate) omits_keys: bool,
-    /// The keys of the other shards are left out.
+    /// If set, only this shard's keys are dumped.
     pub(crate) only_shard: Option<ShardId>,
-    /// The file has the version for deadlines of hash fields even if there are none.
+    /// Selects an RDB version that supports hash field expiry, even if no field has a deadline.
     pub(crate) allows_field_deadlines: bool,
     /// Deadlines of hash fields are written as Valkey does it.
     pub(crate) is_for_valkey: bool,
-    /// How many bytes may be written ahead of the walk in all stores together; 0: as many as the keys take.
+    /// The limit, over all stores, on the buffered old values of keys that change before the dump reaches them. With 0,
+    /// the limit is the memory that the keys use.
     pub(crate) backlog_bytes: u64,
 }
 
@@ -41,14 +42,14 @@ pub(crate) struct DumpOptions {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outrun;
 
-/// A dump under way. Dropping it gives it up.
+/// A running dump. Dropping it cancels the dump.
 #[derive(Debug)]
 pub(crate) struct Dump {
     reader: DumpReader,
     /// `None` once the last byte was handed out.
     writer: Option<FileWriter>,
     unfinished: VecDeque<ShardId>,
-    /// For each database that is not in the file yet: its keys, and those with a deadline.
+    /// For each database that is not in the file yet: the number of keys, and the number of keys with a deadline.
     sizes: BTreeMap<u32, (u64, u64)>,
     next_walk: Instant,
     /// The stores in which the injected bug `StaggeredDump` starts the dump late.
@@ -56,7 +57,7 @@ pub(crate) struct Dump {
 }
 
 impl Dump {
-    /// Begins, while all stores are latched.
+    /// Starts a dump. All stores must be latched.
     pub(crate) fn begin(
         env: &Env,
         stores: &mut Stores,
@@ -125,7 +126,7 @@ impl Dump {
         self.writer.as_ref().map(|_| self.next_walk)
     }
 
-    /// Walks for one turn's share of the time, and returns the next bytes of the file. No latch is held before or after.
+    /// Dumps keys for this turn's time budget, and returns the next bytes of the file. No latch is held before or after.
     pub(crate) fn advance(&mut self, env: &Env, stores: &mut Stores) -> Result<Vec<u8>, Outrun> {
         let began = env.clock();
         let Some(mut writer) = self.writer.take_if(|_| began >= self.next_walk) else {
@@ -153,7 +154,7 @@ impl Dump {
         Ok(self.writer.insert(writer).take())
     }
 
-    /// Takes records of the next store. False if that could not be latched.
+    /// Writes a few records of the next store. Returns false if the store could not be latched.
     fn step(
         &mut self,
         env: &Env,

@@ -1,7 +1,7 @@
-//! Moves commits from the lanes into the log, and tracks when their replies may be sent
-//! (decision 0021).
+//! Moves commits from the per-store buffers (lanes) into the log, and tracks when their replies may be sent (decision 0021).
 //!
-//! Any shard does this, under the log's lock. Each closed epoch becomes one entry, which is atomic on disk and on replicas.
+//! Any shard may do this, under the log's lock. Commits are grouped into epochs. Each closed epoch becomes one entry,
+//! which is atomic on disk and on replicas.
 
 use super::Event;
 use super::log::{Appended, Log};
@@ -31,15 +31,15 @@ const SPARE_EPOCHS: usize = 2;
 pub(super) struct Unsettled {
     /// The last epoch that is in the log.
     logged: u64,
-    /// Something was logged without the lanes while this epoch was open, so it has to be closed even if it is empty.
+    /// The last epoch in which an entry was appended directly to the log. That epoch must be closed even if no store has commits.
     forced: u64,
-    /// The changes that were logged without the lanes.
+    /// The changes that were appended directly to the log, bypassing the stores' commit buffers.
     direct: Changes,
     /// The unsettled epochs, oldest first. Backpressure from the log and from replicas bounds them.
     epochs: VecDeque<LoggedEpoch>,
     /// Under `everysec`: since when the log up to each position has waited to become durable.
     ages: VecDeque<(Instant, u64)>,
-    /// The first and the last of `epochs` when the unstable keys were last published.
+    /// The first and last of `epochs` when their changed keys were last published to the other shards.
     told_keys: Option<(u64, u64)>,
     /// Callers to answer once the log is durable up to their position, in order.
     callers: VecDeque<(u64, Caller)>,
@@ -59,7 +59,7 @@ struct LoggedEpoch {
 struct Changes {
     closed: Closed,
     entries: Vec<Bytes>,
-    /// The effects concern every key.
+    /// The effects may have changed any key.
     is_all: bool,
 }
 
@@ -91,17 +91,17 @@ impl Unsettled {
 }
 
 impl Log {
-    /// Up to where the log survives a power loss.
+    /// The position up to which the log survives a power loss.
     pub(crate) fn stable(&self) -> u64 {
         self.journal.synced()
     }
 
-    /// Up to where the log survives a kill of the process.
+    /// The position up to which the log survives a kill of the process.
     pub(crate) fn written(&self) -> u64 {
         self.journal.written()
     }
 
-    /// Up to where the log survives what `appendfsync` promises to survive.
+    /// The position up to which the log is as durable as `appendfsync` requires.
     pub(crate) fn safe(&self) -> u64 {
         if self.is_always() {
             self.stable()
@@ -110,7 +110,7 @@ impl Log {
         }
     }
 
-    /// Logs all commits up to now. Returns false if a pinned epoch is in the way; whoever unpins it then calls this again.
+    /// Logs all pending commits. Returns false if a running batch has pinned the epoch; the shard that unpins it then calls this again.
     pub(crate) fn collect(&mut self, env: &Env, stores: &Stores) -> bool {
         let wanted = stores.lanes().open();
         while self.unsettled.logged < wanted
@@ -127,14 +127,14 @@ impl Log {
         true
     }
 
-    /// Whether every commit of the epochs up to this one is in the log, as far as it has been made.
+    /// Whether all commits made so far in the epochs up to `epoch` are in the log.
     pub(crate) fn has_logged(&self, stores: &Stores, epoch: u64) -> bool {
         self.unsettled.logged >= epoch || !stores.lanes().has_commits()
     }
 
     fn log_closed(&mut self, env: &Env, stores: &Stores, mut closed: Closed, scopes: Changed) {
         let epoch = closed.epoch();
-        // Changes that were logged without the lanes settle together with the epoch that was open then.
+        // Entries that were appended directly are acknowledged together with the epoch that was open at the time.
         let mut changes = if epoch == self.unsettled.forced {
             std::mem::take(&mut self.unsettled.direct)
         } else {
@@ -153,7 +153,7 @@ impl Log {
             let entry = self.append_closed(env, &mut closed, &mut changes);
             self.stream(env, entry, Written::default());
         } else if !closed.is_empty() {
-            // Nobody else needs the entry, so it is encoded straight into the log's buffer.
+            // Replication does not need the entry, so it is encoded straight into the log's buffer.
             self.begin_entry(closed.entry_bytes());
             self.append(env, |out| closed.push_entry(out));
         }
@@ -188,7 +188,7 @@ impl Log {
         entry.freeze()
     }
 
-    /// Counts an entry with effects of the given number of bytes, and makes room for it.
+    /// Counts a new entry, and reserves `bytes` for it in the log's buffer.
     fn begin_entry(&mut self, bytes: usize) {
         self.journal.count_entry();
         self.journal.reserve(bytes);
@@ -199,7 +199,7 @@ impl Log {
         self.append(env, |out| out.extend_from_slice(entry));
     }
 
-    /// Keeps the entry that was appended last for shard 0, which feeds the replicas.
+    /// Queues the entry that was just logged for shard 0, which sends it to the replicas.
     fn stream(&mut self, env: &Env, entry: Bytes, written: Written) {
         if self.is_streamed {
             let end = self.end();
@@ -210,7 +210,8 @@ impl Log {
         }
     }
 
-    /// Logs entries of the primary, one for one, so that the log counts what is applied. Returns the epoch that their readers wait for.
+    /// Logs each entry from the primary as one local entry, so that recovery can find the replication offset by
+    /// counting. Returns the epoch that reads of the changed keys must wait for.
     pub(crate) fn log_received<'a>(
         &mut self,
         env: &Env,
@@ -225,7 +226,7 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs the first entry of an elected primary, which changes nothing. Returns the epoch that readers of any key wait for.
+    /// Logs the no-op entry with which an elected primary begins. Returns the epoch that reads of any key must wait for.
     pub(crate) fn log_opening(&mut self, env: &Env, stores: &Stores) -> u64 {
         let mut entry = BytesMut::new();
         push_encoded_effects(&mut entry, &Requests::none());
@@ -235,7 +236,8 @@ impl Log {
         self.close_with_direct(env, stores)
     }
 
-    /// Logs a record of a scope as it is. Returns the epoch that its readers wait for, and its offset in the backlog.
+    /// Logs an entry of a scope's replication stream unchanged. Returns the epoch that reads of its keys must wait for,
+    /// and its backlog offset.
     pub(crate) fn log_record(
         &mut self,
         env: &Env,
@@ -294,7 +296,7 @@ impl Log {
             .pop_front_if(|(_, end)| *end <= stable)
             .is_some()
         {}
-        // A caller expects one answer from each shard, and shard 0 gives this one.
+        // Each caller expects this answer from shard 0, so other shards must not send it.
         if env.id().0 == 0 {
             self.answer_callers(stable);
         }
@@ -375,7 +377,7 @@ impl Log {
         }
     }
 
-    /// The keys that the unsettled epochs have changed, unless they may have changed any.
+    /// The keys changed by writes that cannot be acknowledged yet. `None` if any key may have changed.
     fn unstable_keys(&self) -> Option<UnstableKeys> {
         let mut unstable = UnstableKeys {
             epoch: self.unsettled.logged,

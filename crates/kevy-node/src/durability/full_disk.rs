@@ -10,23 +10,23 @@ use kevy_proto::replication::Position;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How far the start has come.
+/// The progress of startup, which all shards share.
 #[derive(Debug, Default)]
 pub(crate) struct Startup {
-    /// The data is loaded, durable and fit to be read.
+    /// The data is loaded and durable, and clients may read it.
     is_readable: AtomicBool,
     /// The first write that failed for lack of room.
     fault: OnceLock<DiskFault>,
 }
 
 impl Startup {
-    /// The data is in memory. `position` is its place in the replication stream.
+    /// Records that the data is loaded, and decides whether it may be read before the log is open. `position` is its replication position.
     pub(super) fn note_loaded(&self, env: &Env, position: Option<&Position>) {
         let is_readable = if env.starts_as_replica() {
             position.is_some_and(|position| !position.history.is_unknown())
                 && env.settings().replication.replica_max_staleness_ms == 0
         } else {
-            // Who holds which scope is known only once the log is open.
+            // The owner of each scope is known only once the log is open.
             !env.has_scopes()
         };
         self.is_readable.store(is_readable, Ordering::Release);
@@ -34,7 +34,7 @@ impl Startup {
 }
 
 impl Durability {
-    /// Before the first turn: no file may grow beyond this size.
+    /// Sets the maximum file size. Must be called before the first turn.
     pub(crate) fn limit_files(&mut self, largest_bytes: u64) {
         self.largest_file_bytes = largest_bytes;
         if let Some(loading) = &mut self.loading {
@@ -42,7 +42,7 @@ impl Durability {
         }
     }
 
-    /// Why the start cannot complete, if clients may read meanwhile.
+    /// The disk fault that blocks startup. `None` unless clients may read the data meanwhile.
     #[inline]
     pub(crate) fn startup_fault(&self) -> Option<&DiskFault> {
         self.start.as_ref()?;
@@ -50,7 +50,7 @@ impl Durability {
         fault.get().filter(|_| is_readable.load(Ordering::Acquire))
     }
 
-    /// An operation on a file has failed.
+    /// Records and logs the first out-of-space error during startup.
     pub(crate) fn note_startup_fault(&self, env: &Env, fault: &DiskFault) {
         if self.is_starting()
             && fault.is_lack_of_room()

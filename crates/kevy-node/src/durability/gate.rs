@@ -8,12 +8,12 @@ use crate::store::{Dependencies, Stores};
 use kevy_proto::time::Instant;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The output of one shard that waits. `client_output_buffer_limit` bounds it.
+/// The client output that one shard is holding back. `client_output_buffer_limit` bounds it.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     held: BTreeMap<Slot, VecDeque<Hold>>,
     next_number: u64,
-    /// Held output has to be checked again, because more epochs may have settled or the lease may have changed.
+    /// Held output has to be checked again, because more writes may be durable and replicated, or the lease may have changed.
     is_due: bool,
 }
 
@@ -25,11 +25,11 @@ struct Hold {
     since: Instant,
 }
 
-/// What decides whether a reply may still be sent once its commits are settled.
+/// The node's current right to acknowledge writes. It is checked again just before a held reply is sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Authority {
     pub(crate) lease: Lease,
-    /// What was done under an earlier view of scopes is not acknowledged.
+    /// Requests that ran under an older version of the scope ownership are not acknowledged.
     pub(crate) oldest_view: u64,
     pub(crate) is_replica: bool,
 }
@@ -51,7 +51,7 @@ impl Gate {
 }
 
 impl Durability {
-    /// Schedules a check of the held output, because more epochs may have settled or the lease may have changed.
+    /// Schedules a check of the held output, because more writes may be durable and replicated, or the lease may have changed.
     pub(crate) fn look_again(&mut self) {
         self.gate.is_due = true;
     }
@@ -69,18 +69,19 @@ impl Durability {
         all
     }
 
-    /// Whether output waits for nothing slower than another shard's write to the log.
+    /// Whether output is held only for a write to the log, and not for an fsync or for replicas.
     pub(crate) fn awaits_log_writes(&self) -> bool {
         !self.gate.held.is_empty() && !self.awaits_replicas() && !self.is_always()
     }
 
-    /// Whether output waits, and the shard has been woken or has had a cron since it last looked.
+    /// Whether there is held output, and a wake-up or the cron has requested that it be checked again.
     #[inline]
     pub(crate) fn is_gate_due(&self) -> bool {
         self.gate.is_due && !self.gate.held.is_empty()
     }
 
-    /// Whether the output of several clients waits for a sync under `always`. One client alone sends nothing meanwhile.
+    /// Whether several clients wait for an fsync under `appendfsync always`. A single client is ignored, since it sends
+    /// nothing while it waits.
     pub(crate) fn awaits_sync(&self) -> bool {
         self.gate.held.len() > 1 && self.is_always()
     }
@@ -105,7 +106,7 @@ impl Durability {
         }
         let number = self.gate.next_number;
         self.gate.next_number += 1;
-        // A reply that is not in the output yet queues behind this hold, so it waits for the same.
+        // The dependencies can be cleared: replies that are added later queue after this hold, so they wait for them too.
         let dependencies = std::mem::take(&mut session.dependencies);
         session.written_scopes.add(dependencies.scopes());
         let hold = Hold {
@@ -122,8 +123,7 @@ impl Durability {
         self.release_output(env, stores, clients, slot, authority)
     }
 
-    /// Lets go of the output that need not wait any longer. Called once per turn. Returns the
-    /// sessions that must be closed.
+    /// Releases the output that no longer has to wait. Called once per turn. Returns the sessions that must be closed.
     pub(crate) fn open_gate(
         &mut self,
         env: &mut Env,
@@ -194,7 +194,7 @@ impl Hold {
         match self.dependencies.view() {
             Some(view) if view < authority.oldest_view => Verdict::Disconnect,
             _ if !is_settled => Verdict::Wait,
-            // The lease was valid when the writes settled, but this shard may have stalled since.
+            // The lease was valid when the writes became durable and replicated, but this shard may have stalled since.
             Some(_) if !authority.lease.holds(env) => {
                 if self.since + env.max_lag() <= env.now().monotonic || authority.is_replica {
                     Verdict::Disconnect

@@ -1,4 +1,4 @@
-//! Joins the journal to the host that keeps its history, and reads files for `kevy backup --follow`.
+//! Connects the journal to the host's archive of superseded log files, and reads files for `kevy backup --follow`.
 
 use super::{Durability, Event, Log};
 use crate::base::{Caller, Env, Reply};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// How many reads may wait. A backup asks for one at a time.
 const MOST_READS: usize = 64;
 
-/// A piece of a snapshot or a segment.
+/// A byte range of a snapshot or a log segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FileRead {
     pub(crate) name: Name,
@@ -30,7 +30,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Lets a new log keep its superseded files.
+    /// Makes a new log pass its superseded files to the archive.
     pub(super) fn attach(&self, log: &mut Log) {
         log.journal.set_archive(self.archive.clone());
     }
@@ -56,12 +56,12 @@ impl Durability {
         }
     }
 
-    /// A log that is being switched on or off has no layout.
+    /// Whether the log's files are complete. They are not while the log is being switched on or off.
     fn has_files(&self) -> bool {
         self.has_log && !self.saves_dumps() && !self.is_closing()
     }
 
-    /// Passes the settings on. Called by the cron.
+    /// Passes the retention settings to the archive. Called by the cron.
     pub(crate) fn limit_history(&self, env: &Env) {
         if let Some(archive) = self.history.archive.as_ref().filter(|_| self.is_owner) {
             let settings = &env.settings().persistence;
@@ -109,7 +109,7 @@ impl Durability {
         }
     }
 
-    /// The next file read for a backup. Replicas, the scrub and a reload use the same task, and have priority.
+    /// The next file read for a backup. Backlog reads, the scrub and `DEBUG RELOAD` share its disk task, and have priority.
     pub(crate) fn poll_file_read(&mut self) -> Option<DiskOperation> {
         let (
             caller,

@@ -1,10 +1,10 @@
-//! From the files to a node that serves.
+//! Loads the snapshot and the log at startup.
 //!
-//! 1. Shard 0 *surveys* the log for its end, and for what earlier releases have decided about it.
+//! 1. Shard 0 scans (*surveys*) the log to find its end, and the recovery decisions that earlier releases recorded in it.
 //! 2. It reads the snapshot and the log, and every shard applies the effects on its own keys.
-//! 3. What was read is made durable, for the process may have died before it was, and a torn tail is set aside and cut. The
-//!    first segment of this run begins.
-//! 4. Requests are held from then on, until every shard knows it: whoever is served by one is served by all.
+//! 3. The loaded files are synced, since the previous process may have died before it synced them. A torn tail is
+//!    copied to a separate file and truncated. The first segment of this run is created.
+//! 4. Requests are held until every shard knows that the log is open, so that a client served by one shard can be served by all.
 //!
 //! Until then sessions get `-LOADING`, unless the disk is full (`full_disk`).
 
@@ -44,7 +44,7 @@ impl Start {
     }
 }
 
-/// The files while they are loaded.
+/// The state of loading the snapshot and the log.
 #[derive(Debug)]
 pub(crate) struct Loading {
     config: JournalConfig,
@@ -53,7 +53,7 @@ pub(crate) struct Loading {
     is_busy: bool,
     began: Instant,
     next_report: Instant,
-    /// When an operation that found no room is tried again.
+    /// When to retry an operation that failed because the disk was full.
     retry_at: Instant,
     /// The host's limit on the size of a file.
     pub(super) largest_file_bytes: u64,
@@ -69,10 +69,10 @@ enum Step {
     Rewrite,
     /// The loaded files are synced, since the last process may have died before it synced them.
     Settle,
-    /// The torn tail is copied.
+    /// The torn tail of the log is copied to a separate file before it is truncated.
     SetAside,
     Cut,
-    /// The first segment begins.
+    /// The first segment of this run is created.
     Open,
     /// The first segment becomes durable, up to this position.
     SyncOpening(u64),
@@ -96,7 +96,7 @@ impl Loading {
         }))
     }
 
-    /// Whether the next segment has to wait: only the last one may be torn.
+    /// Whether a torn tail is still being repaired. No new segment may be created until then, because only the last segment may be torn.
     pub(super) fn has_torn_tail(&self) -> bool {
         matches!(self.step, Step::SetAside | Step::Cut)
     }
@@ -151,7 +151,7 @@ impl Loading {
         matches!(self.step, Step::Survey | Step::Load).then_some(&mut self.loader)
     }
 
-    /// The loader has taken a piece, and its effects are applied or queued.
+    /// Advances loading after the loader has consumed a read, whose effects have been applied or queued.
     pub(crate) fn note_read(&mut self, env: &Env, progress: LoadProgress) {
         self.is_busy = false;
         match (progress, self.step) {
@@ -179,7 +179,7 @@ impl Loading {
         self.step = Step::Load;
     }
 
-    /// Everything is loaded: from now on the node logs.
+    /// Opens the log for writing, once all data is loaded.
     fn open_log(&mut self, env: &Env) -> Log {
         self.step = Step::Open;
         if let Some(torn) = self.loader.torn_tail() {
@@ -217,7 +217,7 @@ impl Durability {
         loading.poll(env.now().monotonic, env.config().now.unix.0)
     }
 
-    /// Lends the loading out, so that what it reads can be applied to all stores. It must be put back within the handler.
+    /// Takes the loading state out, so that the caller can apply its effects to all stores. The same handler must call `put_loading`.
     pub(crate) fn take_loading(&mut self) -> Option<Box<Loading>> {
         self.loading.take()
     }
@@ -260,7 +260,7 @@ impl Durability {
         }
     }
 
-    /// The first segment of this run has begun.
+    /// Continues startup once the first segment of this run has been created.
     pub(crate) fn log_has_opened(&mut self, env: &Env) {
         if let (Some(loading), Some(mut log)) = (&mut self.loading, self.shared.log.lock()) {
             let now = env.now().monotonic;
@@ -286,7 +286,7 @@ impl Durability {
         }
     }
 
-    /// The log is open. Requests are held until all shards know it.
+    /// Records that the log is open. Requests are held until all shards know it.
     pub(crate) fn note_opened(&mut self, env: &Env) {
         if let Some(start) = &mut self.start {
             start.is_open = true;
@@ -295,7 +295,7 @@ impl Durability {
         }
     }
 
-    /// A shard knows that the log is open.
+    /// Records that shard `from` knows that the log is open.
     pub(crate) fn count_ready(&mut self, from: ShardId) {
         if let Some(start) = &mut self.start {
             start.ready[from.index()] = true;
@@ -305,7 +305,7 @@ impl Durability {
         }
     }
 
-    /// Ends the start. On shard 0 it returns the position of the data in the replication stream, if it has one.
+    /// Completes startup. On shard 0, returns the replication position of the loaded data, if it has one.
     pub(crate) fn finish_loading(&mut self, env: &Env) -> Option<Position> {
         self.start = None;
         let (loading, mut log) = (self.loading.take()?, self.own_log()?);

@@ -1,7 +1,6 @@
-//! The open log of the node. Every shard writes frames to it, under one lock; shard 0 does all else with it.
+//! The open log of the node. Every shard appends to it under one lock, and shard 0 does all other work on it.
 //!
-//! Whoever holds that lock neither calls the disk nor runs a command, so it is held briefly. No other shard than 0 takes it while
-//! it holds a latch.
+//! The lock is held only briefly, never during disk I/O or a command. Only shard 0 may take it while holding a store's latch.
 
 use super::Event;
 use super::frames::Unsettled;
@@ -17,7 +16,7 @@ use kevy_log::{
 use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 
-/// How many bytes the log may hold back, for the disk or for shard 0, before clients are no longer read.
+/// Clients are no longer read once this many log bytes are waiting for the disk or for replication.
 const HELD_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The open log, with the state that replies and replication need.
@@ -31,9 +30,9 @@ pub(crate) struct Log {
     /// The acknowledgements of replicas that replies wait for, if any are required.
     pub(super) replicated: Option<Replicated>,
     pub(super) unsettled: Unsettled,
-    /// Operations of the journal that have not ended.
+    /// The number of the journal's disk operations in flight.
     pub(super) operations: usize,
-    /// The log is ending, and no further operation begins.
+    /// The log is closing, so no further disk operation may start.
     pub(super) is_stopped: bool,
     /// The data is loaded.
     pub(super) is_serving: bool,
@@ -45,9 +44,9 @@ pub(crate) struct Log {
     is_unhealthy: bool,
     /// Whether the log's entries are replicated.
     pub(super) is_streamed: bool,
-    /// A replica is to get the next entry at once, so shard 0 is woken for every frame.
+    /// A replica is waiting for new entries, so shard 0 is woken for every frame.
     pub(super) has_readers: bool,
-    /// The member on shard 0 has to be woken for new records.
+    /// Shard 0 has to be woken to replicate new writes to scopes.
     pub(super) wakes_member: bool,
     /// The offset of the last entry in the stream.
     pub(super) stream_offset: u64,
@@ -93,8 +92,8 @@ impl Log {
         opened
     }
 
-    /// What the header of a frame says about when its entries were made, in Unix milliseconds. The turn may have begun long ago,
-    /// and a restore must not find a write at a time before it was made.
+    /// The timestamp for a frame header, in Unix milliseconds. The clock is read again if the turn's reading is
+    /// outdated, because a point-in-time restore must not include a write that was made after the requested time.
     #[inline]
     pub(super) fn time_of_frame(env: &Env) -> u64 {
         let time = if env.is_outdated_at(env.clock()) {
@@ -125,7 +124,7 @@ impl Log {
         self.fsync == AppendFsync::Always
     }
 
-    /// Appends an entry that replication does not count, or counts by itself.
+    /// Appends an entry without advancing the replication offset. The caller does that if the entry is replicated.
     pub(crate) fn append(&mut self, env: &Env, push: impl FnOnce(&mut BytesMut)) {
         self.journal
             .append(env.now().monotonic, Self::time_of_frame(env), push);
@@ -140,7 +139,7 @@ impl Log {
         self.journal.request_sync();
     }
 
-    /// Tells the election or the scopes when the disk falls sick, and when it recovers.
+    /// Reports to the election or the scopes when the disk becomes unhealthy, and when it recovers.
     pub(crate) fn watch_disk(&mut self, env: &Env) {
         let is_unhealthy = self.journal.poll_unhealthy(env.now().monotonic);
         if std::mem::replace(&mut self.is_unhealthy, is_unhealthy) != is_unhealthy {
@@ -148,7 +147,7 @@ impl Log {
         }
     }
 
-    /// An operation of the journal has ended.
+    /// Handles a completed disk operation of the journal.
     pub(crate) fn handle_done(
         &mut self,
         env: &Env,
@@ -164,12 +163,12 @@ impl Log {
         self.journal.fault()
     }
 
-    /// Whether the log holds so much back that clients must wait.
+    /// Whether so many bytes are waiting for the disk or for replication that clients must wait.
     pub(super) fn is_congested(&self) -> bool {
         self.journal.held_bytes().max(self.appended_bytes as u64) > HELD_BYTES
     }
 
-    /// From now on [`Log::poll_appended`] hands out every entry.
+    /// Starts to queue every new entry for [`Log::poll_appended`].
     pub(crate) fn begin_streaming(&mut self) {
         self.is_streamed = true;
     }
@@ -180,18 +179,18 @@ impl Log {
         Some(appended)
     }
 
-    /// The stream has taken every entry, and ends at `offset`.
+    /// Sets the replication offset of the last entry. All queued entries must have been polled.
     pub(crate) fn set_stream_offset(&mut self, offset: u64) {
         assert!(self.appended.is_empty(), "the stream has all entries");
         self.stream_offset = offset;
     }
 
-    /// Says whether anybody waits for new entries of the stream.
+    /// Records whether any replica is waiting for new entries.
     pub(crate) fn set_has_readers(&mut self, has_readers: bool) {
         self.has_readers = has_readers;
     }
 
-    /// Keeps the files of the present state, for a checkpoint.
+    /// Protects the current snapshot and segments from deletion, for a checkpoint.
     pub(crate) fn pin(&mut self) -> ShardImage {
         self.journal.pin()
     }

@@ -1,13 +1,13 @@
-//! Nothing acknowledged is lost: what commands did goes to the node's log, and replies wait for it where they must.
+//! Makes acknowledged writes durable. The effects of commands go to the node's log, and replies wait for the log where necessary.
 //!
-//! * The commits of all stores are collected epoch by epoch, by whichever shard ends a turn (`frames`).
-//! * A reply waits until what it tells of survives a kill of the process, and under `appendfsync always` a power loss (`gate`).
-//!   Reads wait, too.
+//! * Whichever shard ends a turn moves the commits of all stores into the log, one epoch at a time (`frames`).
+//! * A reply waits until the writes that it reveals survive a kill of the process, and under `appendfsync always` a
+//!   power loss (`gate`). This includes replies to reads.
 //! * While the log cannot be written, writes are refused.
 //!
-//! `loading` reads it all back at the start, `reloading` while the node serves, and `snapshots` keeps the log short.
-//! `scrubbing` looks for bit rot, and `history` keeps superseded files for a while.
-//! `switching` begins and ends it. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
+//! `loading` reads the log at startup, `reloading` reads it while the node serves, and `snapshots` keeps it short.
+//! `scrubbing` looks for bit rot, and `history` keeps superseded files for a while. `switching` turns the log on and
+//! off. A `dump` is an RDB file of all stores, for `backups`, for `redis_replicas`, and for `saving` without a log.
 
 mod backlog;
 mod backups;
@@ -54,7 +54,7 @@ pub(crate) use walk::{Purpose, Walk, Walked};
 pub use saving::{DataDirectory, Listing, SWITCHED_FILE, UNFINISHED_FILE};
 pub use snapshots::{SaveKind, SaveReport};
 
-/// A startup step that the shard has to take for the log.
+/// An action that the shard has to perform on behalf of the log.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// Tell the other shards that the log is open.
@@ -95,7 +95,7 @@ impl SharedLogs {
     }
 }
 
-/// One shard's part in the node's files, and its replies that wait for them.
+/// One shard's persistence state, including the replies that wait for the log.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Durability {
@@ -169,7 +169,7 @@ impl Durability {
     /// The next read of the log or a snapshot.
     pub(crate) fn poll_read(&mut self, env: &mut Env, stores: &Stores) -> Option<DiskOperation> {
         self.poll_loading(env, stores).or_else(|| {
-            // A reload claims the store before it reads.
+            // `DEBUG RELOAD` locks the store against commands before it reads the files.
             let may_read =
                 stores.is_store_claimed() && !self.scrubbing.is_busy() && !self.is_reading_backlog;
             may_read.then(|| self.own_log()?.poll_reload())?
@@ -180,7 +180,7 @@ impl Durability {
         std::mem::take(&mut self.events)
     }
 
-    /// Keeps what the log has reported until its lock is released.
+    /// Queues the log's events, which are handled after its lock is released.
     #[inline]
     pub(crate) fn add_events(&mut self, events: Vec<Event>) {
         if !events.is_empty() {

@@ -1,7 +1,7 @@
-//! A replica writes the primary's snapshot to disk while it arrives, so that it need not walk and compress the same keys again.
+//! A replica writes the primary's snapshot to disk as it arrives, so that it need not scan and compress the same keys again.
 //!
-//! The file counts only once those keys are installed. The copy may be given up at any moment, and the replica then takes a snapshot
-//! of its own.
+//! The file becomes valid only once the received keys are installed. It may be abandoned at any moment, and the replica
+//! then takes a snapshot of its own.
 
 use std::collections::VecDeque;
 
@@ -12,18 +12,19 @@ use kevy_proto::replication::Position;
 use super::Log;
 use crate::base::Env;
 
-/// The file begins once this much has arrived. Each file begins a segment, which a link that keeps breaking must not do every time.
+/// The file is created only once this much has arrived. Each snapshot starts a new log segment, and a flapping link
+/// must not start one on every attempt.
 const LEAST_BYTES: usize = 256 * 1024;
-/// The most that waits for the disk.
+/// The file is abandoned if more than this many bytes are waiting for the disk.
 const QUEUED_BYTES: usize = 32 * 1024 * 1024;
 
-/// The copy of an arriving snapshot.
+/// Writes a snapshot to disk while it arrives from the primary.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedSnapshot {
     /// The entries that are not written yet, each with its number of effects.
     queue: VecDeque<(u64, Bytes)>,
     queued_bytes: usize,
-    /// The number of the file, and where the log ended when it began.
+    /// The number of the snapshot file, and the end position of the log when the file was created.
     file: Option<(u64, u64)>,
     is_given_up: bool,
 }
@@ -43,9 +44,9 @@ impl ReceivedSnapshot {
         (self.queue, self.queued_bytes, self.is_given_up) = (VecDeque::new(), 0, true);
     }
 
-    /// Writes as much as the file takes. The old keys must be safe in a checkpoint.
+    /// Writes as many queued entries as the snapshot file accepts. A checkpoint must already protect the old keys.
     pub(crate) fn write(&mut self, env: &Env, log: &mut Log) {
-        // The notes of scopes describe the old keys, and a snapshot would carry them along.
+        // No file is started if the journal has scope positions: they describe the old keys, and the snapshot would inherit them.
         if self.file.is_none()
             && self.queued_bytes >= env.large_value_bytes().unwrap_or(LEAST_BYTES)
             && log.may_save_full_sync(env)
@@ -63,7 +64,7 @@ impl ReceivedSnapshot {
         }
     }
 
-    /// Whether the file can still be completed. Recovery would apply any later entry of the log to the wrong keys.
+    /// Whether the file can still be completed. It cannot if the log has grown, since recovery would apply those entries to the new keys.
     fn is_intact(&self, log: &Log) -> bool {
         !self.is_given_up
             && self.file.is_some()
@@ -80,7 +81,7 @@ impl ReceivedSnapshot {
         true
     }
 
-    /// Gives the copy up, and removes its file.
+    /// Abandons the snapshot, and removes its file.
     pub(crate) fn discard(&mut self, log: &mut Log) {
         self.give_up();
         if self
@@ -92,7 +93,8 @@ impl ReceivedSnapshot {
         }
     }
 
-    /// Ends the file, now that its `keys` are installed and take `data_bytes`. Returns false if there is none.
+    /// Completes the file after the received keys, which use `data_bytes` of memory, have been installed. Returns false
+    /// if there is no usable file.
     pub(crate) fn complete(
         &mut self,
         env: &Env,

@@ -1,5 +1,5 @@
-//! The sessions of Redis and Valkey servers that follow this one. After its dump, which is sent as a backup, each gets the feed as fast as it
-//! reads. They count for no `WAIT` and no quorum.
+//! The sessions of Redis and Valkey servers that replicate from this one. Each gets an RDB dump, and then the command
+//! stream (the feed) as fast as it reads. These replicas do not count for `WAIT` or for any quorum.
 
 use super::Durability;
 use super::dump::WAITING_BYTES;
@@ -17,14 +17,14 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) struct RedisReplica {
     connection: ConnectionId,
     slot: Slot,
-    /// The generation of the feed that the replica follows.
+    /// The generation of the command stream that the replica follows.
     generation: u64,
     /// The replica's address, kept until its first acknowledgement proves that it has loaded the dump.
     unproven: Option<(String, u16)>,
 }
 
 impl Durability {
-    /// From now on the session gets the feed of `generation`, behind the reply to its `PSYNC`.
+    /// Sends `reply` to the session's `PSYNC`, and subscribes the session to the command stream of `generation`.
     pub(crate) fn begin_redis_replica(
         &mut self,
         session: &mut Session,
@@ -46,7 +46,7 @@ impl Durability {
         self.shared.failed_syncs.lock()
     }
 
-    /// Whether some Redis follows through this shard, or is about to.
+    /// Whether this shard serves a Redis replica, or is probing the version of one.
     #[inline]
     pub(crate) fn has_redis_replicas(&self) -> bool {
         !self.redis_replicas.is_empty() || !self.inquiries.is_empty()
@@ -60,7 +60,7 @@ impl Durability {
         sessions.map(|session| session.slot).collect()
     }
 
-    /// Takes the acknowledgements of Redis replicas and sends them more. Called once per turn. Returns the
+    /// Reads the acknowledgements of Redis replicas, and sends them new commands. Called once per turn. Returns the
     /// sessions that must be closed.
     pub(crate) fn drive_redis_replicas(
         &mut self,
@@ -91,7 +91,7 @@ impl Durability {
         failed
     }
 
-    /// When [`Durability::drive_redis_replicas`] is due. A replica that reads wakes the shard, and so does a cut.
+    /// When [`Durability::drive_redis_replicas`] is next due. The shard is also woken when a replica reads or the stream grows.
     pub(crate) fn redis_replicas_deadline(
         &self,
         env: &Env,

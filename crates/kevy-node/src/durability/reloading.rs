@@ -1,11 +1,11 @@
-//! `DEBUG RELOAD` and `DEBUG LOADAOF`: a node that serves reads its keys back from disk.
+//! `DEBUG RELOAD` and `DEBUG LOADAOF`: a running node reads its keys back from disk.
 //!
-//! 1. If asked to, it takes a snapshot first.
-//! 2. Shard 0 claims its store, which makes every command wait.
-//! 3. The log becomes durable up to its end, and the files are read into keyspaces beside those that serve.
-//! 4. The new keys take the place of the old ones, and those who wait go on.
+//! 1. If requested, the node takes a snapshot first.
+//! 2. Shard 0 takes a long-lived lock (a claim) on its store, which makes every command wait.
+//! 3. The whole log is synced, and the files are read into new keyspaces next to the live ones.
+//! 4. The new keyspaces replace the old ones, and the waiting commands resume.
 //!
-//! Should the log have grown meanwhile, the files are read again. What cannot be read changes nothing.
+//! If the log has grown meanwhile, the files are read again. A read error leaves the live keys unchanged.
 
 use super::Event;
 use super::log::Log;
@@ -16,7 +16,7 @@ use kevy_log::{DiskAction, DiskOperation, DiskTask, Judgement, LoadProgress, Loa
 use kevy_proto::ids::TransactionId;
 use std::collections::VecDeque;
 
-/// How often the files are read before the node gives up, because the log goes on growing.
+/// The maximum number of attempts to read the files while the log keeps growing.
 const TRIES: u32 = 5;
 
 /// The pending reloads, one for each session that asked. The first is running.
@@ -26,9 +26,9 @@ pub(crate) type Reloads = VecDeque<Reload>;
 #[derive(Debug)]
 pub(crate) struct Reload {
     caller: Caller,
-    /// The claim on all keys.
+    /// The id of the lock that blocks all commands during the reload.
     ticket: Option<TransactionId>,
-    /// How often the files were read.
+    /// The number of attempts to read the files so far.
     tries: u32,
     step: Step,
 }
@@ -41,12 +41,12 @@ enum Step {
     Saving(u64),
     /// The reload waits until no snapshot is running.
     Saved,
-    /// The reload waits for its claim on all keys.
+    /// The reload waits for its lock on all keys.
     Queued,
-    /// The claim is held, and the reload waits for the log to become durable.
+    /// All keys are locked, and the reload waits for the log to become durable.
     Settling,
     Reading(Box<Reading>),
-    /// A piece is being applied.
+    /// The effects from one disk read are being applied.
     Applying,
 }
 
@@ -106,8 +106,8 @@ impl Log {
         self.snapshots.report.saves + self.snapshots.report.rewrites
     }
 
-    /// Advances a reload of the files. Called once per turn, and when an operation has ended.
-    /// `is_in_use`: replication walks over the keys, or replaces them.
+    /// Advances a reload. Called once per turn, and when a disk operation completes. `is_in_use` means that a full sync
+    /// is reading or replacing the keys.
     pub(crate) fn drive_reload(&mut self, env: &mut Env, is_in_use: bool) {
         let is_saving = self.is_saving() || is_in_use;
         let completed = self.snapshots_completed();
@@ -227,7 +227,7 @@ impl Log {
         false
     }
 
-    /// Ends the running reload: releases the claim on the keys and answers the client.
+    /// Ends the running reload: unlocks the keys and answers the client.
     pub(crate) fn end_reload(&mut self, result: Result<(), &str>) {
         let Some(reload) = self.reloads.pop_front() else {
             return;

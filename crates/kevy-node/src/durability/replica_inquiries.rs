@@ -1,8 +1,9 @@
-//! What is known of a Redis that asks for a full sync. It discards its keys before it finds out whether it can load the file, and after
-//! a failure it asks again at once.
+//! Probes the version of a Redis that requests a full sync, and tracks its failed syncs. Redis discards its keys before
+//! it knows whether it can load the file, and retries at once after a failure.
 //!
-//! Redis 6, 7.0 and 7.4 have the same handshake. So the shard connects to the replica's own port, and sends two commands without
-//! arguments. The errors tell which of them it knows, and need no password. That connection is a session that executes nothing.
+//! Redis 6, 7.0 and 7.4 have the same handshake. So the shard connects to the replica's own port, and sends two
+//! commands without arguments. The errors show which commands the replica knows, and need no password. The probe
+//! connection is a session that executes no commands.
 
 use super::Durability;
 use crate::base::{Env, Slot};
@@ -58,7 +59,7 @@ struct Failures {
 }
 
 impl Durability {
-    /// Whether the `PSYNC` of this session has to wait for its replica's version. The first call begins the inquiry.
+    /// Whether this session's `PSYNC` has to wait until the replica's version is known. The first call starts the version probe.
     pub(crate) fn awaits_redis_version(&mut self, env: &Env, session: &Session) -> bool {
         let (role_request, inquiries) = (&session.sync, &mut self.inquiries);
         // No probe is made if the answer is known, or if the replica has announced no port to connect to.
@@ -103,7 +104,7 @@ impl Durability {
         }
     }
 
-    /// Sends the questions over the new session at `slot`. False if nobody waits for the answers any more.
+    /// Sends the probe commands over the new connection at `slot`. Returns false if the probe is no longer needed.
     pub(crate) fn inquiry_connected(
         &mut self,
         env: &mut Env,
@@ -157,7 +158,7 @@ impl Inquiries {
     }
 }
 
-/// Reads the answers to [`QUESTIONS`], once both are there.
+/// Infers the Redis version from the replies to [`QUESTIONS`]. `None` until both replies are complete.
 fn version_of(answers: &[u8]) -> Option<RedisVersion> {
     let lines = answers.split_inclusive(|byte| *byte == b'\n');
     let mut knows = lines.filter(|line| line.ends_with(b"\n")).map(|line| {

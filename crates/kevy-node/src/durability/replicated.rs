@@ -1,9 +1,9 @@
 //! `min_replicas_to_write`: replies wait until the writes that they reveal are on enough replicas,
 //! too.
 //!
-//! A write is refused while there are too few good replicas. One that was carried out and does not get to enough of them in
-//! `min_replicas_max_lag_ms` is neither acknowledged nor refused: whoever waits for it is disconnected, as nobody knows what
-//! will become of it. Where failovers promise to lose nothing, such an *abandoned* write is not shown before a majority has it.
+//! A write is refused while there are too few good replicas. If an executed write does not reach enough replicas within
+//! `min_replicas_max_lag_ms`, it is *abandoned*: its outcome is unknown, so the clients that wait for it are
+//! disconnected. If the settings promise lossless failovers, an abandoned write cannot be read until a majority has it.
 
 use super::log::Log;
 use crate::base::{Env, Lease, Mutation};
@@ -19,7 +19,7 @@ pub(super) struct Replicated {
     waiting: VecDeque<Waiting>,
     /// The log position after the last entry that is on enough replicas.
     up_to: u64,
-    /// How many of the first of `waiting` are abandoned.
+    /// The number of entries at the front of `waiting` that have timed out and will not be acknowledged.
     abandoned: usize,
 }
 
@@ -32,7 +32,7 @@ struct Waiting {
 }
 
 impl Replicated {
-    /// Since when the oldest write has waited that may still be acknowledged.
+    /// The time at which the oldest write that has not timed out began to wait.
     fn oldest(&self) -> Option<Instant> {
         Some(self.waiting.get(self.abandoned)?.since)
     }
@@ -57,8 +57,7 @@ impl Replicated {
         }
     }
 
-    /// Settles the entries up to `offset`, which enough replicas have, but not beyond log position
-    /// `end`.
+    /// Stops waiting for the entries up to `offset`, which enough replicas have, but not beyond log position `end`.
     fn settle(&mut self, offset: u64, end: u64) {
         self.settle_while(|waiting| waiting.offset <= offset && waiting.end <= end);
     }
@@ -72,7 +71,7 @@ impl Replicated {
 }
 
 impl Log {
-    /// Makes replies to the newest log entry wait for replicas, and records what it wrote to the feeds of scopes.
+    /// Makes the replies for the newest log entry wait for replicas. `written` says what the entry added to the backlogs of scopes.
     pub(super) fn await_replicas(&mut self, env: &Env, written: Written) {
         let waiting = Waiting {
             end: self.end(),
@@ -95,8 +94,8 @@ impl Log {
         self.replicated = awaits.then(Replicated::default);
     }
 
-    /// Releases what waited for replicas. `acknowledged` gives the last entry that a given number
-    /// of replicas have, durably or not. Returns whether a write has waited for too long.
+    /// Releases the writes that enough replicas now have. `acknowledged(count, durably)` returns the last offset that
+    /// `count` replicas have applied, or synced if `durably`. Returns whether a write has timed out.
     pub(crate) fn note_replicated(
         &mut self,
         env: &Env,
@@ -107,8 +106,7 @@ impl Log {
         // Under `always` replicas must sync too, so that a crash of one cannot undo an acknowledged
         // write.
         let durably = self.is_always();
-        // The lease must be checked after the disk write, so only entries that are safe on disk
-        // settle.
+        // The lease must be checked after the disk write, so only entries that are already safe on disk are released.
         let synced = if env.elects() || env.has_scopes() {
             self.safe()
         } else {
@@ -124,11 +122,13 @@ impl Log {
             (_, None) => replicated.settle(acknowledged(wanted, durably), synced),
             (_, Some(feeds)) => replicated.settle_while(|waiting| {
                 let has_it = |count: &usize| acknowledged(*count, durably) >= waiting.offset;
+                // Non-member replicas are counted first, and the followers of the written scopes must make up the rest.
                 let outside = (1..=wanted).take_while(has_it).count();
                 waiting.end <= synced && feeds.is_replicated(&waiting.written, wanted - outside)
             }),
         }
         if replicated.has_abandoned() {
+            // If failovers must be lossless, a timed-out write becomes readable only once a majority has it.
             let half = env.voters().len() / 2;
             let needs_majority =
                 env.elects() && wanted >= half && !env.is_mutant(Mutation::ShownAbandoned);
@@ -157,7 +157,7 @@ impl Log {
         Some(replicated.oldest()? + env.max_lag())
     }
 
-    /// This node has lost its right to write: nothing waits for replicas any more.
+    /// Stops waiting for replicas, because this node has lost its right to write.
     pub(crate) fn give_up_on_replicas(&mut self, env: &mut Env, stores: &Stores) {
         self.abandon_unreplicated(env, stores);
         if let Some(replicated) = &mut self.replicated {

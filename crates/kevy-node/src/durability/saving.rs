@@ -16,14 +16,15 @@ const SAVE_FAILS: ErrorReply = ErrorReply::text(
      (stop-writes-on-bgsave-error option). Please check the Redis logs for details about the RDB error.",
 );
 
-/// While this file is in a directory, files of shards that no layout names are unfinished work and not lost data.
+/// A marker file. While it exists, log files that the layout file does not name are leftovers of unfinished work, not lost data.
 #[doc(hidden)]
 pub const UNFINISHED_FILE: &str = "kevy.importing";
-/// This file says that the log was switched on while a server ran, so a start without a log loads it.
+/// A marker file that records that the log was switched on at run time. The next start loads the log even if `appendonly` is off.
 #[doc(hidden)]
 pub const SWITCHED_FILE: &str = "kevy.switched";
 
-/// The data directory, for a server that may begin to write while it runs. Without one it cannot save or switch its log.
+/// Access to the data directory, for a server that may start to persist at run time. Without it the server cannot save
+/// an RDB file or switch its log on and off.
 #[doc(hidden)]
 pub trait DataDirectory: Debug + Send + Sync {
     /// The name of the RDB file that is saved.
@@ -33,17 +34,17 @@ pub trait DataDirectory: Debug + Send + Sync {
     /// the server has not loaded.
     ///
     /// # Errors
-    /// Why it cannot be used, for the operator.
+    /// A message for the operator if the directory cannot be used.
     fn claim(&self) -> Result<Listing, String>;
 }
 
-/// What a data directory holds.
+/// The contents of a data directory.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Listing {
     /// The names of its files.
     pub names: Vec<String>,
-    /// The generation that its layout names, if it has one.
+    /// The generation of log files that the layout file names, if there is a layout file.
     pub generation: Option<u64>,
 }
 
@@ -51,15 +52,15 @@ pub struct Listing {
 #[derive(Debug)]
 pub(crate) struct Saving {
     pub(crate) directory: OnceLock<Arc<dyn DataDirectory>>,
-    /// Every shard has a log, and a start would load them.
+    /// The log is on and complete, so a restart would load it.
     pub(crate) is_logged: AtomicBool,
     pub(crate) status: Mutex<SaveStatus>,
 }
 
-/// How saves of the RDB file have gone.
+/// The status of RDB saves.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SaveStatus {
-    /// When the data was last on disk as a whole, in Unix seconds; at first the start of the process.
+    /// The time of the last complete save in Unix seconds; initially the start of the process.
     pub(crate) last_save_seconds: i64,
     /// The total change count of all stores at the last save.
     pub(crate) changes_saved: u64,
@@ -87,25 +88,25 @@ impl Durability {
         &self.shared.saving
     }
 
-    /// Whether the data is kept in an RDB file, if at all.
+    /// Whether the log is off, so that saves write an RDB file.
     pub(crate) fn saves_dumps(&self) -> bool {
         let saving = self.saving();
         saving.directory.get().is_some() && !saving.is_logged.load(SeqCst)
     }
 
-    /// Whether the data is kept in an RDB file by save points, and so at a shutdown.
+    /// Whether an RDB file is saved automatically, at `save` points and at shutdown.
     pub(crate) fn has_save_points(&self, env: &Env) -> bool {
         !env.settings().persistence.save.is_empty() && self.saves_dumps()
     }
 
-    /// Why writes are refused because saves fail, if they are.
+    /// The error for writes while RDB saves are failing (`stop-writes-on-bgsave-error`).
     pub(crate) fn failed_save_error(&self, env: &Env) -> Option<ErrorReply> {
         let saving = self.saving();
         let has_failed = self.has_save_points(env) && saving.status.lock().has_failed;
         (has_failed && env.settings().persistence.stop_writes_on_bgsave_error).then_some(SAVE_FAILS)
     }
 
-    /// What `INFO` and `LASTSAVE` tell without a log, given the changes that all stores have counted.
+    /// The data for `INFO` and `LASTSAVE` when the log is off. `changes` is the total change count of all stores.
     pub(crate) fn dump_report(&self, env: &Env, changes: u64) -> SaveReport {
         let status = *self.saving().status.lock();
         let running = |since| (SaveKind::Save, env.now().monotonic.saturating_since(since));

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Before each pass the scrub rests for as long as it takes to read this much. Otherwise it would read small files all the time.
 const PAUSE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// What the scrub has done since the start.
+/// Statistics of the scrub since startup.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScrubReport {
     pub(crate) read_bytes: u64,
@@ -44,7 +44,7 @@ impl Scrubbing {
 }
 
 impl Durability {
-    /// Lets the scrub read its share for `interval`, and asks for the snapshot that it needs. Called by the cron.
+    /// Grants the scrub its read budget for `interval`, and requests a snapshot if it has found a damaged file. Called by the cron.
     pub(crate) fn pace_scrub(&mut self, env: &Env, interval: Duration) {
         // While the log is being switched on or off there is no layout file to check.
         let counts = !self.saves_dumps() && !self.is_closing();
@@ -80,7 +80,7 @@ impl Durability {
         if !self.scrubbing.scrub.is_due() || self.is_closing() || self.is_reading_backlog {
             return None;
         }
-        // A reload uses the same task.
+        // `DEBUG RELOAD` shares the scrub's disk task, so the two cannot run together.
         let log = self.shared.log.lock().filter(|log| !log.is_reloading())?;
         self.scrubbing.scrub.poll(&log.journal)
     }
@@ -90,7 +90,7 @@ impl Durability {
         self.scrubbing.is_busy()
     }
 
-    /// Takes the result of the scrub's disk operation.
+    /// Handles the result of the scrub's disk operation.
     pub(crate) fn handle_scrub(&mut self, env: &Env, result: &DiskResult) {
         let Scrubbing { scrub, is_damaged } = &mut self.scrubbing;
         let mut log = self.shared.log.lock();

@@ -1,4 +1,4 @@
-//! How the shards share the log: its lock, and what they may know of it without the lock.
+//! The lock through which shards share the log, and the state that they can read without the lock.
 
 use super::log::Log;
 use super::{Durability, Event, SaveReport};
@@ -27,7 +27,7 @@ const NOT_WRITING: u8 = 0;
 const WRITING: u8 = 1;
 const OWES_COLLECTION: u8 = 2;
 
-/// From this size on, entries that wait for the stream wake shard 0 although no replica is connected.
+/// Shard 0 is woken once this many bytes are queued for replication, even if no replica is connected.
 const UNSTREAMED_BYTES: usize = 1024 * 1024;
 
 /// The log of the node.
@@ -35,13 +35,14 @@ const UNSTREAMED_BYTES: usize = 1024 * 1024;
 pub(super) struct SharedLog {
     /// `Some` while the log is open.
     log: CachePadded<Mutex<Option<Log>>>,
-    /// Facts that seldom change, as of the last time that the lock was released.
+    /// Flags that seldom change. They are updated whenever the lock is released.
     state: AtomicU8,
     /// Whether a log write is running, and whether its shard must then collect the commits of other shards.
     writer: CachePadded<AtomicU8>,
     fault: Mutex<Option<DiskFault>>,
-    /// The changes of all stores, and what their derived effects have read, as of each shard's last cron.
+    /// The change count of all stores, as of each shard's last cron.
     changes: AtomicU64,
+    /// How many bytes the recently logged commands would read from other keys when replayed.
     derived_bytes: AtomicU64,
     changes_saved: AtomicU64,
 }
@@ -96,6 +97,7 @@ impl SharedLog {
     pub(super) fn open(&self, log: Log) {
         *self.log.lock() = Some(log);
         self.writer.store(NOT_WRITING, SeqCst);
+        // Dropping the guard publishes the new log's flags in `state`.
         drop(self.lock());
     }
 
@@ -117,7 +119,7 @@ impl Log {
         std::mem::take(&mut self.events)
     }
 
-    /// Whether shard 0 should take the new entries of the stream now, and not in its next cron.
+    /// Whether shard 0 should pass the new entries to replication now, rather than in its next cron.
     pub(crate) fn has_news_for_stream(&self) -> bool {
         self.is_streamed && (self.has_readers || self.appended_bytes >= UNSTREAMED_BYTES)
     }
@@ -137,7 +139,7 @@ impl Durability {
         self.shared.log.lock()
     }
 
-    /// How often this shard has locked the log since the last call.
+    /// How many times this shard has locked the log since the last call.
     pub(crate) fn take_lock_count(&self) -> u64 {
         self.lock_count.take()
     }
@@ -160,7 +162,7 @@ impl Durability {
         self.shared.log.has(AWAITS_REPLICAS)
     }
 
-    /// Whether shard 0 has to answer somebody once the log is durable.
+    /// Whether shard 0 has a request to answer once the log is durable.
     #[inline]
     pub(crate) fn has_callers(&self) -> bool {
         self.shared.log.has(HAS_CALLERS)
@@ -178,7 +180,7 @@ impl Durability {
         self.shared.log.has(IS_SAVING | IS_RELOADING)
     }
 
-    /// Whether the log or a snapshot holds so much back that clients must wait.
+    /// Whether the log or a snapshot has buffered so much that clients must wait.
     #[inline]
     pub(crate) fn is_log_congested(&self) -> bool {
         self.shared.log.has(IS_CONGESTED) || self.is_walk_congested()
@@ -190,7 +192,7 @@ impl Durability {
         self.shared.log.has(HAS_FAULT) || self.startup_fault().is_some()
     }
 
-    /// What is wrong with the disk, if something is.
+    /// The current disk fault, if any.
     #[inline]
     pub(crate) fn log_fault(&self) -> Option<DiskFault> {
         let fault = || self.shared.log.fault.lock().clone();
@@ -204,19 +206,20 @@ impl Durability {
         self.has_log_work = true;
     }
 
-    /// Leaves the commits so far to the shard whose write is under way; false if there is none. They could not be written before it
-    /// ends anyway, so the log's lock is taken a few times for each write, however many shards commit.
+    /// Asks the shard that has a log write in flight to collect the pending commits afterwards. Returns false if no write is in flight.
+    /// The commits could not be written sooner anyway, and this keeps contention on the log's lock independent of the number of shards.
     pub(crate) fn leave_to_writer(&self) -> bool {
         let owe = |state| (state == WRITING).then_some(OWES_COLLECTION);
         self.shared.log.writer.fetch_update(SeqCst, SeqCst, owe) != Err(NOT_WRITING)
     }
 
-    /// A write has ended, and the log has not been told yet. Returns whether commits were left to this shard.
+    /// Marks the log write as finished, before the journal is notified. Returns whether this shard must now collect the
+    /// commits of other shards.
     pub(crate) fn end_write(&self) -> bool {
         self.shared.log.writer.swap(NOT_WRITING, SeqCst) == OWES_COLLECTION
     }
 
-    /// The next operation of the journal. Any shard writes and syncs the log, and shard 0 also works on the set of files.
+    /// The journal's next disk operation. Any shard may write and sync the log, but only shard 0 creates and removes files.
     pub(crate) fn poll_journal(&mut self, env: &Env) -> Option<DiskOperation> {
         let now = env.now().monotonic;
         // The shard that used the log last starts its next write or sync, because shard 0 may be in a slow command.
@@ -228,7 +231,7 @@ impl Durability {
         *self.lock_count.get_mut() += 1;
         let mut log = self.shared.log.lock().filter(|log| !log.is_stopped)?;
         let operation = if self.has_torn_tail() {
-            // The copy of the torn tail may need the room of superseded segments.
+            // Only removals may run, since saving the torn tail may need the disk space of superseded segments.
             Some(log.journal.poll_removal()?)
         } else if self.is_owner {
             log.journal.poll_operation(now)
@@ -250,13 +253,13 @@ impl Durability {
         operation
     }
 
-    /// When the log needs a turn of this shard at the latest.
+    /// When this shard must next poll the log.
     #[inline]
     pub(crate) fn log_deadline(&self) -> Option<Instant> {
         self.log_deadline
     }
 
-    /// Adds what this shard's latched store has changed to the counts of the node. The cron calls this.
+    /// Adds the new changes of this shard's latched store to the node's counters. The cron calls this.
     pub(crate) fn count_changes(&mut self, store: &mut Store) {
         let shared = &self.shared.log;
         let before = std::mem::replace(&mut self.counted_changes, store.changes());
@@ -264,7 +267,7 @@ impl Durability {
         (shared.derived_bytes).fetch_add(store.keyspace.take_derived_bytes(), Relaxed);
     }
 
-    /// On shard 0: looks whether a snapshot is due.
+    /// On shard 0: requests an automatic snapshot if one is due.
     pub(crate) fn want_snapshot_if_due(&self, env: &Env) {
         let shared = &self.shared.log;
         if let Some(mut log) = self.own_log() {
@@ -273,7 +276,7 @@ impl Durability {
         }
     }
 
-    /// What shard 0 knows of the snapshots and the log.
+    /// The status of snapshots and the log. `None` except on shard 0.
     pub(crate) fn persistence_report(&self, env: &Env) -> Option<SaveReport> {
         let (log, shared) = (self.own_log()?, &self.shared.log);
         shared.changes_saved.store(log.changes_saved(), Relaxed);
@@ -283,7 +286,7 @@ impl Durability {
         })
     }
 
-    /// How many changes the last snapshot held at shard 0's last report.
+    /// The change count that the last snapshot covers, as of shard 0's last report.
     pub(crate) fn changes_saved(&self) -> u64 {
         self.shared.log.changes_saved.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! When snapshots are taken, and shard 0's part in writing them: `BGSAVE`, `BGREWRITEAOF`, `SAVE`, a log that has grown.
+//! Schedules snapshots and writes them on shard 0, for `SAVE`, `BGSAVE`, `BGREWRITEAOF` and automatic log rewrites.
 //!
 //! A snapshot begins with every store latched and all commits in the log, and gets its keys from a [`Walk`].
 
@@ -12,7 +12,7 @@ use kevy_proto::resp::RequestBuffer;
 use kevy_proto::time::{Instant, Now};
 use std::time::Duration;
 
-/// How much longer a shutdown waits for a disk that fails than for clients.
+/// How long a shutdown keeps retrying a failing disk after its deadline for clients has passed.
 const LOG_GRACE: Duration = Duration::from_secs(5);
 /// The last part of `LOG_GRACE`, which is long enough for one more attempt.
 const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
@@ -22,15 +22,15 @@ const LAST_RETRY: Duration = kevy_log::RETRY_AFTER.saturating_mul(2);
 pub enum SaveKind {
     /// `SAVE`, `BGSAVE`, a save point.
     Save,
-    /// `BGREWRITEAOF`, a log that has grown.
+    /// `BGREWRITEAOF`, or an automatic rewrite of a log that has grown.
     Rewrite,
 }
 
-/// What the node knows of its snapshots.
+/// The requested and running snapshots, and the results of earlier ones.
 #[derive(Debug)]
 pub(crate) struct SnapshotControl {
     wanted: Option<SaveKind>,
-    /// Why the snapshot under way is taken, and since when.
+    /// The kind and start time of the running snapshot.
     running: Option<(SaveKind, Instant)>,
     /// The clients to answer when the requested or running snapshot has ended.
     callers: Vec<Caller>,
@@ -43,7 +43,7 @@ pub(crate) struct SnapshotControl {
     walk: Option<Walk>,
 }
 
-/// What `INFO` and `LASTSAVE` tell.
+/// The persistence status that `INFO` and `LASTSAVE` report.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts for INFO")]
 #[derive(Clone, Debug, Default)]
 pub struct SaveReport {
@@ -133,7 +133,7 @@ impl Log {
         self.snapshots.is_active()
     }
 
-    /// Why a snapshot is to begin now, if one is.
+    /// The kind of the requested snapshot, if it can begin now.
     pub(crate) fn due_snapshot(&self) -> Option<SaveKind> {
         let may_begin = self.journal.may_begin_snapshot() && self.is_serving;
         self.snapshots.wanted.filter(|_| may_begin)
@@ -165,9 +165,9 @@ impl Log {
         self.note_saving(env, kind, changes);
     }
 
-    /// Lets the journal adopt its snapshot once that is durable. It holds the state after so many `changes`.
+    /// Marks the snapshot as running, and allows the journal to adopt it once it is durable. `changes` is the change count that it covers.
     pub(crate) fn note_saving(&mut self, env: &Env, kind: SaveKind, changes: u64) {
-        // The snapshot is settled at once: the preceding segment is synced first, and recovery can drop nothing from it.
+        // The snapshot need not wait for the log: the preceding segment is synced first, and recovery can drop nothing from it.
         if let Some(number) = self.journal.snapshot_number() {
             self.journal.settle_snapshot(number);
         }
@@ -176,7 +176,7 @@ impl Log {
         control.running = Some((kind, env.now().monotonic));
     }
 
-    /// Whether a file is being written.
+    /// Whether a snapshot file is being written.
     pub(crate) fn is_file_snapshot_under_way(&self) -> bool {
         self.snapshots.running.is_some()
     }
@@ -198,7 +198,7 @@ impl Log {
         self.events.extend(control.callers.drain(..).map(failure));
     }
 
-    /// Moves effects from the walk into the snapshot file while it accepts more.
+    /// Moves the keys that the shards have serialized into the snapshot file, for as long as it accepts more.
     pub(crate) fn write_entries(&mut self) {
         while self.journal.wants_entries()
             && let Some(walk) = &self.snapshots.walk
@@ -215,8 +215,8 @@ impl Log {
         }
     }
 
-    /// Restarts a snapshot whose keys were all removed. One that is about to be adopted stays,
-    /// since the log after it is still replayed.
+    /// Restarts a snapshot whose keys were all removed. A snapshot that is about to enter the manifest is kept, since
+    /// recovery still replays the log after it.
     fn begin_snapshot_anew(&mut self) {
         if !self.journal.abandon_snapshot() {
             return;
@@ -233,7 +233,7 @@ impl Log {
         self.snapshots.failed_rewrites
     }
 
-    /// A snapshot has ended.
+    /// Records the outcome of a snapshot, and answers the clients that wait for it.
     pub(crate) fn end_snapshot(&mut self, env: &Env, fault: Option<&DiskFault>) {
         if let Some(fault) = fault {
             tracing::error!(
@@ -280,8 +280,8 @@ impl Log {
         }
     }
 
-    /// Requests a snapshot if one is due, given the count of `changes`. Derived effects have read
-    /// `derived_bytes` since the last call.
+    /// Requests a snapshot if a save point or the log's size calls for one. `changes` is the total change count.
+    /// `derived_bytes` is how much the commands logged since the last call would read from other keys when replayed.
     pub(super) fn want_snapshot_if_due(&mut self, env: &Env, changes: u64, derived_bytes: u64) {
         self.journal.count_derived_bytes(derived_bytes);
         let report = self.save_report(env, changes);
@@ -309,7 +309,7 @@ impl Log {
         }
     }
 
-    /// When the disk, or a snapshot, needs a turn of shard 0 at the latest.
+    /// When shard 0 must next poll the journal or the running snapshot.
     pub(super) fn disk_deadline(&self) -> Option<Instant> {
         let has_entries = self.journal.wants_entries()
             && self
@@ -329,7 +329,7 @@ impl Log {
 
     /// Whether a shutdown may end: everything is durable, or the disk has failed for a while after `until`.
     pub(crate) fn is_log_settled(&mut self, env: &mut Env, until: Instant) -> bool {
-        // While loading nothing was acknowledged, and earlier runs must not be marked as settled.
+        // During loading no write was acknowledged, and the recovery of earlier runs must not be marked as final.
         if !self.is_serving {
             return true;
         }

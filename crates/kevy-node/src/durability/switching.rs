@@ -1,4 +1,4 @@
-//! The log begins or ends while the node serves (`CONFIG SET appendonly`).
+//! Switches the log on and off at run time (`CONFIG SET appendonly`).
 
 use super::log::Log;
 use super::{Durability, Event};
@@ -17,7 +17,7 @@ impl Durability {
         }
         let config = JournalConfig {
             files: Files { generation },
-            // This segment is never written: a journal begins behind the last one.
+            // Segment 1 is never written, because a journal starts with the segment after the last one in its manifest.
             manifest: Manifest {
                 shard: ShardId(0),
                 shards: 1,
@@ -37,7 +37,7 @@ impl Durability {
         self.shared.log.open(log);
     }
 
-    /// Ends the log once it is durable, or fails. Writes are paused on all shards. `caller` is told 1 if it failed.
+    /// Closes the log once it is durable or has failed. Writes must be paused on all shards. `caller` is answered with 1 after a failure.
     pub(crate) fn close_log(&mut self, caller: Caller) {
         self.closing = Some(caller);
     }
@@ -77,7 +77,7 @@ impl Durability {
         has_ended
     }
 
-    /// This shard logs its commands no longer.
+    /// Stops logging this shard's commands.
     pub(crate) fn end_logging(&mut self, env: &mut Env) {
         (self.has_log, self.log_deadline) = (false, None);
         env.settings_mut().persistence.aof = false;

@@ -1,7 +1,7 @@
 //! A snapshot of all stores at one moment, for a file or for replicas.
 //!
-//! It begins with every store latched. Then each shard walks over its own keys, a few in each turn, and queues the effects that
-//! rebuild them, compressed. Shard 0 takes these out, and its file or its replicas set the pace.
+//! A snapshot begins with every store latched. Each shard then scans (*walks*) its own keys, a few in each turn, and queues compressed
+//! commands that rebuild them. Shard 0 drains the queue as fast as the file or the replicas accept the data.
 
 use super::Durability;
 use crate::base::{Env, NodeEvent};
@@ -18,22 +18,22 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-/// How many keys a step takes.
+/// The number of keys that one step serializes.
 const ENTRIES_PER_STEP: usize = 64;
-/// How long a turn walks, unless turns are long anyway.
+/// The snapshot's time budget per event-loop turn. It grows if turns are long anyway.
 const TIME_PER_TURN: Duration = Duration::from_micros(300);
 /// After a step for a snapshot file, the shard serves clients for this multiple of the step's duration.
 const REST_FACTOR: u32 = 3;
-/// The largest factor by which long turns extend the walk's time per turn.
+/// The largest factor by which long turns extend the snapshot's time budget.
 const STRETCH_MAX: u32 = 128;
 /// How many steps a turn takes at most in [`TIME_PER_TURN`].
 const STEPS_PER_TURN: usize = 32;
-/// By how much the keys may grow in small pages during a walk: one huge page.
+/// Huge pages are suspended during a snapshot until the keys have grown by this much, which is one huge page.
 const SMALL_PAGES_BYTES: usize = 2 * 1024 * 1024;
 /// How many bytes of effects may wait for shard 0, and how long a shard rests when there are more.
 const QUEUED_BYTES: usize = 512 * 1024;
 const FULL_REST: Duration = Duration::from_millis(1);
-/// How many buffers are kept for reuse, and the most effects of one. A new buffer would grow through many size classes.
+/// The number of buffers that are kept for reuse, and the largest size of one. A new buffer would be reallocated many times as it grows.
 const SPARE: (usize, usize) = (16, 64 * 1024);
 /// The limit under `maxmemory` on old values that a store keeps for the snapshot, as a divisor of the keys' memory and
 /// a minimum in bytes. At the limit, clients are no longer read.
@@ -44,7 +44,7 @@ const LOOSE_LIMIT: (usize, usize) = (8, 16 * 1024 * 1024);
 /// The state of the running snapshot that all shards share.
 #[derive(Debug, Default)]
 pub(crate) struct SharedWalk {
-    /// Counts the beginnings and ends of walks. It changes under the queue's lock.
+    /// Incremented under the queue's lock whenever a snapshot begins or ends, so it is odd while one runs.
     number: AtomicU64,
     queue: Mutex<Queue>,
 }
@@ -59,7 +59,7 @@ struct Queue {
     keys: u64,
     is_gone: bool,
     purpose: Purpose,
-    /// The memory of the keys when the walk began.
+    /// The memory that the keys used when the snapshot began.
     data_bytes: u64,
 }
 
@@ -73,7 +73,7 @@ pub(crate) enum Purpose {
     PlainReplicas,
 }
 
-/// The walk under way, on shard 0. Dropping it ends the walk.
+/// Shard 0's handle to the running snapshot scan. Dropping it ends the scan.
 #[derive(Debug)]
 pub(crate) struct Walk(Arc<SharedWalk>);
 
@@ -85,23 +85,23 @@ pub(crate) enum Walked {
     Nothing,
     /// The snapshot is complete, and has this many keys.
     Complete(u64),
-    /// All keys were removed, so nobody needs this snapshot.
+    /// All keys were removed, so the snapshot is obsolete.
     Gone,
 }
 
 /// One shard's state for snapshotting its own store.
 #[derive(Debug, Default)]
 pub(super) struct Walker {
-    /// The number of the walk when the shard last looked at its store.
+    /// The value of `SharedWalk::number` at this shard's last step.
     seen: u64,
-    /// When it takes its next step, if its store is being walked.
+    /// When the shard takes its next step, if its store is part of a running snapshot.
     due: Option<Instant>,
     last_turn: Duration,
-    /// The memory of the keys when the walk began.
+    /// The memory that the store's keys used when the snapshot began.
     used_bytes_before: usize,
-    /// The queue was full at its last step.
+    /// The shared queue was full at the last step.
     is_paused: bool,
-    /// The queue is full, and the store is at its limit.
+    /// The shared queue is full, and so is the store's buffer for the old values of changed keys.
     is_full: bool,
     /// The compressor is dropped after each snapshot to free its memory.
     compressor: Option<Compressor>,
@@ -109,7 +109,7 @@ pub(super) struct Walker {
     served: u64,
 }
 
-/// One turn's share of a walk.
+/// The time and steps that a snapshot may use in one turn.
 #[derive(Debug)]
 pub(crate) struct WalkBudget {
     began: Instant,
@@ -169,7 +169,7 @@ impl Drop for Walk {
 }
 
 impl SharedWalk {
-    /// Begins a walk over one store, or over all. Every store is latched.
+    /// Begins a snapshot of the store `only`, or of all stores. Every store must be latched.
     pub(crate) fn begin(
         self: &Arc<Self>,
         env: &mut Env,
@@ -205,6 +205,7 @@ impl SharedWalk {
 
     fn add(&self, number: u64, effects: Effects, progress: SnapshotProgress) {
         let mut queue = self.queue.lock();
+        // The snapshot may have ended while this step ran without the queue's lock.
         if self.number.load(SeqCst) != number {
             return;
         }
@@ -225,7 +226,7 @@ impl Durability {
         Arc::clone(&self.shared.walk)
     }
 
-    /// When this shard has to look after the walk over its store.
+    /// When this shard must next advance the snapshot of its store.
     #[inline]
     pub(crate) fn walk_deadline(&self) -> Option<Instant> {
         let has_changed = self.shared.walk.number.load(SeqCst) != self.walker.seen;
@@ -239,7 +240,7 @@ impl Durability {
         self.walker.is_paused || self.walk_deadline().is_some_and(|at| at <= now)
     }
 
-    /// Whether the walk holds so much back that clients must wait.
+    /// Whether the snapshot has buffered so much that clients must wait.
     #[inline]
     pub(crate) fn is_walk_congested(&self) -> bool {
         self.walker.is_full
@@ -262,7 +263,8 @@ impl Durability {
         }
     }
 
-    /// Takes a step in this shard's store, which is latched, and releases it. Returns whether the walk goes on in this turn.
+    /// Serializes the next keys of this shard's latched store, and releases the latch. Returns whether another step may
+    /// follow in this turn.
     pub(crate) fn take_step(
         &mut self,
         env: &mut Env,
@@ -280,7 +282,7 @@ impl Durability {
             walker.leave(store);
             return false;
         }
-        // Even while the walk is paused, the old values of keys that clients change are buffered.
+        // Even while the snapshot is paused, the old values of keys that clients change are buffered.
         walker.is_paused = queue.bytes >= QUEUED_BYTES;
         walker.is_full =
             walker.is_paused && queue.purpose == Purpose::File && is_at_limit(env, store);
@@ -290,7 +292,7 @@ impl Durability {
         }
         let (mut effects, purpose) = (queue.spare.pop().unwrap_or_else(Effects::on), queue.purpose);
         drop(queue);
-        // Snapshots are frequent while a keyspace is filled, and its lookups need the huge pages.
+        // A growing keyspace keeps its huge pages: snapshots are frequent while it is being filled, and would slow its lookups down.
         if used_bytes <= walker.used_bytes_before + SMALL_PAGES_BYTES {
             stores.suspend_huge_pages();
         }
@@ -338,8 +340,7 @@ impl Walker {
     fn pace(&mut self, env: &Env, walk_budget: &mut WalkBudget, rests: bool) -> bool {
         let clock = env.clock();
         let took = clock.saturating_since(walk_budget.began);
-        // The rest is capped: a step that drains many buffered values is slow, and as many would pile up again during
-        // an equally long rest.
+        // The pause is capped. A step that drains many buffered values is slow, and as many would pile up again during a long pause.
         let rest = took.min(2 * walk_budget.time) * REST_FACTOR;
         self.due = Some(if rests && took >= walk_budget.time {
             clock + rest

@@ -1,4 +1,4 @@
-//! The ballot file, with this node's epoch and vote: read at the start, replaced as a whole later.
+//! The ballot file, which stores this node's election epoch and vote. It is read at startup, and replaced atomically on each change.
 
 use super::{Elector, WRITE_AGAIN_AFTER, Writing};
 use crate::base::Env;
@@ -8,7 +8,7 @@ use kevy_log::{Disk, DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask}
 use kevy_proto::election::{BALLOT_FILE, Ballot, BallotFault, MAX_BALLOT_BYTES};
 use std::{fmt, io};
 
-/// Where a file is kept that cannot be read.
+/// The name under which a damaged ballot file is kept.
 const DAMAGED_FILE: &str = "elect.meta.damaged";
 
 /// Why a node must not start.
@@ -37,7 +37,7 @@ impl std::error::Error for BallotError {}
 /// Reads the stored epoch and vote. A damaged file is renamed and kept for diagnosis.
 ///
 /// # Errors
-/// If the node must not start.
+/// If a newer kevy wrote the file, or the disk fails. The node must not start then.
 pub async fn read_ballot(disk: &mut impl Disk) -> Result<Memory, BallotError> {
     let read = DiskAction::Read {
         offset: 0,
@@ -96,7 +96,7 @@ impl Elector {
         })
     }
 
-    /// Takes the result of an operation on `group.meta` or on the ballot.
+    /// Handles the result of a disk operation on `group.meta` or on the ballot.
     pub(crate) fn handle_ballot(&mut self, env: &Env, result: &DiskResult) {
         let now = self.now(env);
         if self.identity.is_busy() {

@@ -1,6 +1,6 @@
-//! The first election of a group. Its winner's data replaces all other, and positions only rank copies of one history. So members
-//! whose data is unrelated wait until an operator has chosen. And members that have received nothing yet do not replace a first
-//! primary that has brought data.
+//! The first election of a group. The winner's data replaces that of all other members, but replication offsets are
+//! comparable only within one history. So members with unrelated data wait until an operator has chosen between them.
+//! Also, a member that is still empty does not replace a first primary that started with data.
 
 use super::Elector;
 use super::machine::position_of;
@@ -14,12 +14,11 @@ const TAKE_BACK_TIMEOUT: u32 = 12;
 
 #[derive(Debug)]
 pub(super) struct Bootstrap {
-    /// The branches that led to this member's data. Empty if it has none, and once the group has an
-    /// epoch.
+    /// The replication history ids of this member's data. Empty if it has no data, and after the first election.
     branches: Vec<HistoryId>,
-    /// All members with data, if some two of them share no branch.
+    /// All members with data, if any two of them have no replication history in common.
     unrelated: Vec<NodeId>,
-    /// False only if this run has seen the group form without data.
+    /// Whether any member may have data. False only if this process has seen the group form with all members empty.
     may_have_data: bool,
     /// Set after a return from scopes to elections, until a primary is known: when a member with scopes was last heard.
     taken_back: Option<Instant>,
@@ -37,8 +36,7 @@ impl Bootstrap {
         if position.offset == 0 {
             branches.clear();
         } else if history.is_unknown() {
-            // Data that a server wrote alone or imported gets a random branch, which no other
-            // member shares.
+            // Standalone or imported data gets a random history id, which no other member shares.
             branches = vec![HistoryId(entropy.into())];
         }
         Self {
@@ -86,7 +84,7 @@ impl Elector {
         self.epoch() > Epoch(0) && self.bootstrap.taken_back.is_some() && self.may_be_behind()
     }
 
-    /// Whether another voter is ahead of this member, or is not heard.
+    /// Whether another voter is ahead of this member, or its position is unknown.
     fn may_be_behind(&self) -> bool {
         let mut voters = self
             .members()
@@ -98,8 +96,8 @@ impl Elector {
         })
     }
 
-    /// Allows the first election once all members were heard, and their data is of one history.
-    /// Returns whether this member must not run for election.
+    /// Returns whether this member must not run for election. The first election waits until all members have sent a
+    /// heartbeat, and their data has a common history.
     pub(super) fn drive_bootstrap(&mut self, now: Instant) -> bool {
         let is_anyone_ahead = self
             .members()

@@ -44,7 +44,7 @@ impl Elector {
         }
     }
 
-    /// Takes what has come over a connection. Anything but a heartbeat closes it.
+    /// Handles bytes from another member. Any message other than a heartbeat closes the connection.
     pub(crate) fn take_bytes(&mut self, cx: &mut Context<'_>, link: LinkId, bytes: &[u8]) {
         self.links_mut().handle_bytes(link, bytes, cx.env.clock());
         while let Some(frame) = self.links.poll_frame(link) {

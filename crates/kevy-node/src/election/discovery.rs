@@ -1,4 +1,4 @@
-//! What members tell each other for Sentinel and cluster clients: their addresses, and requests for a failover.
+//! The data that members exchange on behalf of Sentinel and cluster clients: their addresses, and failover requests.
 
 use super::{Context, Elector};
 use crate::group::{FAILOVER_TIMEOUT, IN_PROGRESS, NO_REPLICA, Status};
@@ -50,7 +50,7 @@ impl Elector {
         Ok(())
     }
 
-    /// The group as this member sees it. It is primary only while it can accept writes.
+    /// The status of the group as this member sees it. The member reports itself as primary only while it can accept writes.
     pub(crate) fn group_status(&self, is_replica: bool, now: Instant) -> Status {
         let (membership, primary) = (&self.membership, self.primary());
         let writes = !is_replica && self.domain().may_acknowledge(now);
@@ -76,8 +76,7 @@ impl Elector {
         }
     }
 
-    /// Keeps what replicas outside the group are told up to date. Called once per turn, before
-    /// anything is sent.
+    /// Updates the member list that is sent to non-member replicas. Called once per turn, before anything is sent.
     pub(crate) fn describe_members(&self, cx: &mut Context<'_>) {
         let peers = self.members();
         let address_of = |index: usize| {
@@ -110,7 +109,7 @@ impl Elector {
         );
     }
 
-    /// What each member has announced, by its place in the table.
+    /// The latest announcement of each member, by member index.
     pub(crate) fn announcements(&self) -> &[Option<Announcement>] {
         self.discovery.heard()
     }

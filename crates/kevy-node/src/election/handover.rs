@@ -21,7 +21,7 @@ const UNHEALTHY_TARGET: &str =
 /// How long a shutdown waits for the follower it has chosen before it chooses again.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whether a member that shuts down leaves a primary behind.
+/// Whether the group will have a primary after this member has shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Succession {
     Complete,
@@ -30,7 +30,7 @@ pub(crate) enum Succession {
     Impossible,
 }
 
-/// A hand-over, from when writes have stopped until the target leads.
+/// A hand-over of the primary role. It lasts from when writes have stopped until the target is primary.
 #[derive(Debug)]
 pub(super) struct Handover {
     target: usize,
@@ -38,7 +38,7 @@ pub(super) struct Handover {
     since: Instant,
     /// When the target must have caught up, or have been elected.
     until: Instant,
-    /// When the target is next asked how far it is. It is `None` once this member has resigned.
+    /// When to next ask the target for its replication position. `None` once this member has resigned.
     probe_at: Option<Instant>,
 }
 
@@ -49,7 +49,7 @@ impl Handover {
 }
 
 impl Elector {
-    /// The replica at `address`, the target of a `FAILOVER`, has told its name among the members.
+    /// Continues a `FAILOVER` once its target, the replica at `address`, has reported its member name.
     pub(super) fn fail_over_to_named(
         &self,
         cx: &mut Context<'_>,
@@ -95,7 +95,7 @@ impl Elector {
         self.status(index).is_some() && self.heartbeats.is_open(index)
     }
 
-    /// The followers that could be elected, each with the round that it has last answered and its position.
+    /// The electable followers, each with the time of the last heartbeat that it answered and its replication position.
     fn followers(&self) -> impl Iterator<Item = (Instant, kevy_proto::domain::Position, NodeId)> {
         let would_stand = |index: &usize| {
             self.status(*index)
@@ -115,7 +115,7 @@ impl Elector {
         })
     }
 
-    /// The best target of a hand-over: the furthest of the followers that have answered lately.
+    /// The best target of a hand-over: the most up-to-date follower among those that have answered recently.
     pub(super) fn best_follower(&self) -> Option<NodeId> {
         let (latest, ..) = self.followers().max()?;
         let recent = self
@@ -146,7 +146,7 @@ impl Elector {
             .find(|member| bare(&member.host) == bare(host) && member.client_port == port);
         match listed.map(|member| member.id) {
             Some(id) => self.give_to(cx, caller, id, format!("{host}:{port}"), timeout),
-            // `ROLE` prints addresses that `peers` need not have.
+            // `ROLE` may show an address that is not in `peers`, so ask that replica for its member name.
             None if cx.replication.has_replica_at(cx.env, host, port) => {
                 cx.replication
                     .ask_for_member_name(cx.env, caller, role_request);
@@ -177,7 +177,7 @@ impl Elector {
         self.client_address(self.best_follower()?)
     }
 
-    /// Whether another member leads, or could be elected with this one's vote.
+    /// Whether another member is primary, or could be elected with this member's vote.
     pub(crate) fn succession(&self) -> Succession {
         let (quorum, reachable) = (self.members().quorum(), || {
             self.members()
@@ -195,14 +195,14 @@ impl Elector {
         }
     }
 
-    /// For a shutdown that began at `since`: hands over to a follower that is alive and has everything, if there is one.
+    /// Hands the primary role to a live, fully caught-up follower, if there is one. `since` is when the shutdown began.
     pub(crate) fn seek_successor(&mut self, cx: &mut Context<'_>, since: Instant) {
         let now = self.now(cx.env);
         if !self.domain().may_acknowledge(now) {
             return;
         }
         self.probe(self.membership.own().id, since, now);
-        // Only an answer to a round since the shutdown began proves that a follower is still alive.
+        // Only an answer to a heartbeat sent since the shutdown began proves that a follower is still alive.
         let ready = self
             .followers()
             .find(|(at, position, _)| *at >= since && *position >= position_of(self.position));
@@ -267,7 +267,7 @@ impl Elector {
         }
     }
 
-    /// Asks the followers how far they are. They answer a heartbeat that invites somebody at once.
+    /// Asks the followers for their replication positions. They reply immediately to a heartbeat that names an invited successor.
     fn probe(&mut self, invited: NodeId, since: Instant, now: Instant) {
         self.domain_mut().local_mut().preferences.invited = Some(invited);
         self.group.probe(since, now);
@@ -288,6 +288,7 @@ impl Elector {
             self.domain().leader(self.members()),
             self.domain().handover().is_some(),
         );
+        // Resign only once the target has every write, and then allow it one election timeout to win.
         if is_waiting && self.position_at(handover.target) >= Some(position_of(self.position)) {
             self.domain_mut().finish_handover();
             (handover.probe_at, handover.until) =

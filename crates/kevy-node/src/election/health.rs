@@ -1,18 +1,17 @@
-//! A primary whose disk is sick, or that has a stuck shard, stops sending heartbeats, if the healthy members can elect another without it. The usual failover
-//! follows, and needs nothing of that disk. If the disk recovers before the lease ends, nobody notices.
+//! A primary with an unhealthy disk or a stuck shard stops sending heartbeats, if the healthy members can elect a new primary without it.
+//! A normal failover follows, which does not need the faulty disk. If the disk recovers before the lease ends, there is no failover.
 
 use super::{Context, Elector};
 
 impl Elector {
-    /// Decides whether this member is to be silent.
+    /// Decides whether this primary stops sending heartbeats, so that the others replace it.
     pub(super) fn drive_health(&mut self, cx: &Context<'_>, is_unhealthy: bool) {
         // One more round of heartbeats announces the fault, so that the others test their own
         // disks.
         let was_unhealthy = self.members().is_unhealthy(self.members().own());
         self.group.set_unhealthy(is_unhealthy);
         let members = self.members();
-        // Once silent, the primary also waits for members that restart: a single heartbeat would
-        // bind them to it again.
+        // Once silent, the primary stays silent while members restart: a single heartbeat would make them renew its lease.
         let is_healthy = |index: &usize| {
             !members.is_unhealthy(*index) && (self.is_yielding || !members.is_down(*index))
         };

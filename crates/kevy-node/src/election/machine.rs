@@ -11,7 +11,7 @@ use kevy_proto::election::{Ballot, NodeId, ShardPosition};
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
-/// Converts a log position for the election, without a branch: the stream checks branches itself.
+/// Converts a log position to the election's type. The history branch is omitted, because the replication handshake checks it.
 pub(super) fn position_of(log: ShardPosition) -> Position {
     Position {
         term: log.epoch.0,
@@ -37,7 +37,7 @@ pub(super) fn from_file(ballot: &Ballot) -> domain::Ballot {
     }
 }
 
-/// The ballot to start with. `is_lost`: the log has lost its position.
+/// Returns the ballot with which this member starts. `is_lost` means that the log has lost its replication position.
 pub(super) fn recall(
     env: &mut Env,
     memory: Memory,
@@ -48,7 +48,7 @@ pub(super) fn recall(
         publish(env, &Effect::Report(Report::BallotLost));
         return (None, None);
     };
-    // A single member has nobody to copy from.
+    // The only member of a group never waits for a resync, since it has no other member to sync from.
     ballot.hollow = (ballot.hollow || is_lost) && membership.members().len() > 1;
     if ballot.hollow {
         tracing::warn!(
@@ -82,7 +82,7 @@ impl Elector {
         self.domain().status_of(self.members(), index)
     }
 
-    /// The log position of a member. Data that no elected primary has written to counts only if the member is trusted.
+    /// The log position of a member. Data that no elected primary has written to counts as empty if that member needs a resync.
     pub(super) fn position_at(&self, index: usize) -> Option<Position> {
         let status = self.status(index)?;
         let is_foreign = |position: &Position| {
@@ -102,7 +102,7 @@ impl Elector {
         Epoch(self.domain().term())
     }
 
-    /// Whether this member is primary, or elected.
+    /// Whether this member is primary, or has won the election and is still catching up.
     pub(crate) fn leads(&self) -> bool {
         self.domain().leads()
     }
@@ -125,7 +125,7 @@ impl Elector {
         self.primary().map(|index| self.members().id(index))
     }
 
-    /// Until when the shards may acknowledge writes. They need that as soon as they begin to lead.
+    /// Until when the shards may acknowledge writes. It is already set during a promotion, since they need it for their first write.
     pub(super) fn lease_end(&self) -> Option<Instant> {
         self.domain()
             .lease()
@@ -133,8 +133,8 @@ impl Elector {
             .filter(|_| matches!(self.domain().duty(), Duty::Open | Duty::Write))
     }
 
-    /// Tells the machine how far the log is. A partially synced member counts as being where it was before, but a winner completes
-    /// its state by catching up.
+    /// Reports this member's log position to the election. During a full sync a follower reports its position from
+    /// before the sync. An election winner reports its current one, because catching up completes its data.
     pub(super) fn report_copy(&mut self, is_consistent: bool) {
         let before = self.hidden_at.filter(|_| !self.leads());
         let is_installing = if self.leads() {

@@ -1,4 +1,4 @@
-//! A change of `[cluster] peers` in a group that elects (decision 0023).
+//! Applies a change of `[cluster] peers` in a group that elects its primary (decision 0023).
 
 use super::{Context, Elector};
 use crate::replication::ShardMessage;

@@ -1,8 +1,8 @@
-//! A member that starts on another member's directory. The position in that log is true, but may lack writes that this member has
-//! acknowledged. So it does not count until it has caught up with a primary.
+//! Handles a member that starts on another member's data directory. That log is valid, but may lack writes that this
+//! member has acknowledged. So the member does not vote until it has caught up with a primary.
 //!
-//! Two swapped members of three would then never elect one. So a member that has heard all others counts as being where the best of
-//! them is: no disk has a later write.
+//! If two of three members swapped directories, no primary could then be elected. So a member that has heard from all
+//! others votes as if it had the highest of their positions. That is safe, because no disk has a later write.
 
 use super::Elector;
 use super::machine::position_of;
@@ -13,7 +13,7 @@ use kevy_proto::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Misplaced {
     pub(super) owner: NodeId,
-    /// The best position in the group, once all members were heard.
+    /// The highest log position in the group, once all members have reported theirs.
     pub(super) best: Option<Position>,
 }
 
@@ -30,7 +30,7 @@ impl Misplaced {
 }
 
 impl Elector {
-    /// Makes the directory this member's own once its copy has caught up.
+    /// Takes ownership of the data directory once this member has caught up.
     pub(super) fn drive_misplaced(&mut self, now: Instant) {
         let Some(mut misplaced) = self.misplaced.take() else {
             return;

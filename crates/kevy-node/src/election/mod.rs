@@ -1,4 +1,4 @@
-//! This node's part in electing a primary: the machine of `kevy-elect` joined to connections, a file, and the shards.
+//! Runs the election of a primary: connects the state machine of `kevy-elect` to the network, the ballot file and the shards.
 //!
 //! ```text
 //! other members <-> links <-> Group (shard 0)    --> steps --> change of role
@@ -7,9 +7,8 @@
 //!                 lease, to all shards --> replies wait for it
 //! ```
 //!
-//! The machine decides; [`steps`] carries out what it says, one step at a time, in the order in which it says it. A ballot is
-//! written only when nothing from primaries of lower epochs is acknowledged any more, and nothing
-//! of it is sent to anybody before it is durable.
+//! The state machine decides, and [`steps`] carries its decisions out, one at a time and in order. A ballot is written only after the node
+//! has stopped acknowledging entries from primaries of lower epochs. No other member learns of a ballot before it is durable.
 
 mod ballot;
 mod bootstrap;
@@ -49,12 +48,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use steps::{Planned, Step};
 
-/// How many accepted connections may be unidentified, for each member.
+/// The limit, per member, on accepted connections that have not identified themselves yet.
 const SPARE_LINKS_PER_MEMBER: usize = 4;
-/// After a ballot could not be written it is tried again.
+/// The delay before a failed write of the ballot is retried.
 const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What the election borrows of the layers below it.
+/// The lower-layer state that the election borrows for a call.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
@@ -67,7 +66,7 @@ pub(crate) struct Context<'a> {
 pub(crate) enum Event {
     /// Restart to roll a partial sync back.
     RollBack,
-    /// Restart to add a member that the table lacks.
+    /// Restart to add a member that is not in the current member list.
     ExtendTable,
 }
 
@@ -79,7 +78,7 @@ pub(crate) struct Elector {
     membership: Membership,
     links: Links,
     heartbeats: Heartbeats,
-    /// The members that have last connected with the protocol of an earlier release.
+    /// The members whose last connection used the protocol of an earlier release.
     outdated: BTreeSet<NodeId>,
     /// The election has received input since it last advanced.
     has_news: bool,
@@ -88,19 +87,18 @@ pub(crate) struct Elector {
     planned: Planned,
     /// This member must not run for election yet.
     is_held: bool,
-    /// Until this time a promise made before the restart may still bind this member.
+    /// Until this time the member may still be bound by a promise not to vote, which it gave a primary before the restart.
     starts_until: Instant,
-    /// How far the log is.
+    /// The replication position of this member's log.
     position: ShardPosition,
     /// The steps that wait for the running one.
     steps: VecDeque<Step>,
     doing: Option<Step>,
     /// The newest epoch for which the node has stopped writing and following.
     sealed: Epoch,
-    /// A ballot on its way to the disk, or to be written at a time.
+    /// The ballot that is being written, or is scheduled to be written.
     ballot: Writing,
-    /// The highest position that this member has begun to fetch since it was last elected, also
-    /// from voters that are gone.
+    /// The highest position that this member has begun to fetch since it was last elected, even if the voter that had it is gone.
     target: Option<ShardPosition>,
     /// This member has begun to replicate from another in this run.
     has_fetched: bool,
@@ -205,7 +203,7 @@ impl Elector {
         })
     }
 
-    /// Reads the clock for the election, after passing it the promises that keep-alives have made up to that time.
+    /// Reads the clock, and first gives the election all lease renewals that keep-alive connections have made up to that time.
     fn now(&mut self, env: &Env) -> Instant {
         let now = env.clock();
         for (member, contact) in env.keep_alives().poll_contacts(&mut self.contacts_seen) {

@@ -1,19 +1,19 @@
-//! Elections while this member is partially synced: its keys are being replaced by a snapshot. Nobody must begin a branch on that
-//! (decision 0017).
+//! Handles elections while this member is partially synced, that is, while a snapshot is replacing its keys. A member
+//! must not become primary in that state (decision 0017).
 //!
-//! Such a state is hidden. From then on nothing is acknowledged, so all that the election has to keep is where the log was when the
-//! keys were hidden.
+//! A partially synced member serves no reads and acknowledges nothing. So the election only has to remember the log
+//! position at which reads stopped.
 
 use super::Elector;
 use crate::replication::CatchUp;
 use kevy_proto::time::Instant;
 
 impl Elector {
-    /// Notes that the node has stopped serving reads for a full sync, after reporting its position.
+    /// Records that the node has stopped serving reads for a full sync. Its position has already been reported.
     pub(super) fn note_hidden(&mut self) {
         self.has_news = true;
 
-        // A partial sync that was found at the start counts as a lost copy, unless an operator has begun the cluster anew on it.
+        // A partial sync left by the previous run is treated as data loss instead, unless an operator has started a new cluster on it.
         if !self.has_fetched {
             return;
         }
@@ -25,7 +25,7 @@ impl Elector {
         self.hidden_at.get_or_insert(self.position);
     }
 
-    /// Notes that the sync is complete, and the node is about to serve reads again.
+    /// Records that the sync is complete, and the node is about to serve reads again.
     pub(super) fn note_consistent(&mut self) {
         self.has_news = true;
 
@@ -34,8 +34,8 @@ impl Elector {
         }
     }
 
-    /// Whether this member has been partially synced, and without a primary, for an election timeout. That can keep a majority
-    /// from electing one; a restart rolls it back to the checkpoint.
+    /// Whether this member has been partially synced and without a primary for an election timeout. That can prevent an
+    /// election, so the member then restarts and rolls back to its checkpoint.
     pub(super) fn is_stranded(&mut self, now: Instant) -> bool {
         if self.hidden_at.is_none()
             || self.leads()
@@ -49,7 +49,8 @@ impl Elector {
             <= now
     }
 
-    /// How far this member has come with fetching from its voters. Once it has all, its state is consistent, hidden or not.
+    /// The winner's progress in fetching missing entries from its voters. Once it has all, its data is consistent even
+    /// if reads are still off.
     pub(crate) fn catch_up_progress(&self) -> CatchUp {
         CatchUp {
             has_fetched_all: self.has_fetched_all(),

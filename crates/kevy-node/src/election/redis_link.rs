@@ -1,11 +1,11 @@
-//! The address of the Redis that the group follows. The log says whether it does (`replication::cut_over`), so an address that is
-//! out of date does no harm.
+//! Shares the address of the Redis that the group replicates from. The log records whether the group still follows it
+//! (`replication::cut_over`), so an outdated address does no harm.
 
 use super::{Context, Elector};
 use crate::replication::Upstream;
 
 impl Elector {
-    /// Every member stores what the primary announces.
+    /// Stores the Redis address that the primary announces.
     pub(super) fn note_followed_redis(&mut self, cx: &Context<'_>) {
         let address = match self.primary() {
             None => return,
@@ -24,7 +24,7 @@ impl Elector {
         self.discovery.heard()[member].as_ref()?.redis.as_deref()
     }
 
-    /// The addresses that any member knows.
+    /// The Redis addresses that this member has stored or that other members announce.
     pub(super) fn known_redis_addresses(&self) -> Vec<Upstream> {
         let heard = self
             .members()

@@ -1,4 +1,4 @@
-//! What the log and `INFO` tell of elections.
+//! Reports elections in the server log and in `INFO`.
 
 use super::Elector;
 use crate::base::Env;
@@ -10,7 +10,7 @@ use kevy_proto::election::Refusal;
 use kevy_proto::lease::quorum;
 use kevy_proto::replication::Epoch;
 
-/// Tells the log and the host's observer.
+/// Logs an election effect, and reports it to the simulator's listener.
 pub(super) fn publish(env: &Env, effect: &Effect) {
     log_effect(effect);
     env.emit(NodeEvent::Election(effect));
@@ -97,7 +97,7 @@ fn log_effect(effect: &Effect) {
 }
 
 impl Elector {
-    /// What `INFO replication` tells of the election.
+    /// The election fields of `INFO replication`.
     pub(crate) fn election_fields(&self, env: &Env) -> Vec<(&'static str, String)> {
         let (membership, domain, now) = (&self.membership, self.domain(), env.now().monotonic);
         let standing = match domain.role() {
@@ -113,7 +113,7 @@ impl Elector {
             RoleName::Writer => "primary",
         };
         let (primary, voters) = (self.primary_id(), self.members().quorum());
-        // A member with scopes is heard, but takes no part.
+        // A member that is configured with scopes sends heartbeats but does not vote, so it is listed as down.
         let is_absent = |index| {
             self.members().is_down(index)
                 || (now >= self.starts_until && self.status(index).is_none())

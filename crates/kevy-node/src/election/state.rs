@@ -1,4 +1,4 @@
-//! Every shard writes only while the lease lasts, and shard 0 tells the election how far the log is.
+//! The election state of each shard. Every shard writes only while the lease lasts, and shard 0 reports the log position to the election.
 
 use super::{Context, Elector, Event};
 use crate::base::{Caller, Env, Lease};
@@ -11,10 +11,10 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often the election is told how far the log is, at most, unless the member catches up. A handover to this member waits for that.
+/// The minimum interval between reports of the log position, except during a catch-up. It can delay a hand-over to this member.
 const TELL_EVERY: Duration = Duration::from_millis(25);
 
-/// A shard's part in elections.
+/// The election state of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionState {
     /// Until when writes may be acknowledged; none if this node is not primary, or has no lease.
@@ -43,7 +43,7 @@ impl ElectionState {
         self.elector.as_deref_mut()
     }
 
-    /// The data is loaded, and the election begins.
+    /// Starts the election, once the data is loaded.
     pub(crate) fn note_started(
         &mut self,
         cx: &mut Context<'_>,
@@ -70,7 +70,7 @@ impl ElectionState {
         Instant::earliest(&[self.tell_at, self.elector().and_then(Elector::deadline)])
     }
 
-    /// A client wants the role of this member to change.
+    /// Handles a client's `FAILOVER` or `REPLICAOF` on this member.
     pub(crate) fn request_role(
         &mut self,
         cx: &mut Context<'_>,
@@ -116,7 +116,7 @@ impl ElectionState {
         }
     }
 
-    /// Takes what replication reports.
+    /// Handles a notice from replication.
     pub(crate) fn take_notice(&mut self, cx: &mut Context<'_>, notice: Notice) {
         match (notice, self.elector.as_deref_mut()) {
             (Notice::PositionDue, _) => self.tell_election_position(cx),
@@ -183,7 +183,8 @@ impl ElectionState {
         self.tell(cx, cx.replication.shard_position());
     }
 
-    /// A member that needs a resync counts only what it has synced, or a power loss could leave it voting with an empty copy.
+    /// Syncs the log and tracks its durable position during a resync. Only that position is reported, since otherwise a
+    /// power loss could leave the member voting without its data.
     pub(crate) fn sync_resynced(&mut self, position: ShardPosition, log: &mut Log) {
         if let Some((synced, _)) = self.syncing.take_if(|(_, end)| *end <= log.stable()) {
             self.synced = synced;

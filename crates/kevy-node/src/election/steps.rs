@@ -20,30 +20,30 @@ use kevy_proto::ids::ShardId;
 use kevy_proto::replication::Epoch;
 use kevy_proto::time::Instant;
 
-/// How many steps may wait. Newer ones take the place of older ones of their kind, so that there are never more.
+/// A bound on the queued steps. It is never reached, because a new step replaces the older one of its kind.
 const MAX_STEPS: usize = 8;
 
 /// An action that the election requires. Steps run one at a time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Step {
-    /// Stop whatever belongs to lower epochs, and make the ballot durable.
+    /// Stop writing and replicating in lower epochs, and make the ballot durable.
     Persist(Ballot),
     /// Fetch from a member, up to this position.
     CatchUp(Epoch, (NodeId, ShardPosition)),
-    /// Begin to write.
+    /// Become primary in this epoch.
     Lead(Epoch),
     /// Follow a member.
     Follow(NodeId, Epoch),
 }
 
-/// What the machine had decided when steps were last planned.
+/// The election's decisions at the time when steps were last planned.
 #[derive(Debug, Default)]
 pub(super) struct Planned {
     ballot: Option<Ballot>,
     won: Option<Epoch>,
     fetch: Option<Step>,
     follow: Option<Step>,
-    /// The epoch whose primary is heard.
+    /// The epoch of the primary whose heartbeats are arriving.
     heard: Option<Epoch>,
     is_fenced: bool,
 }
@@ -70,7 +70,7 @@ impl Elector {
         self.steps.push_back(step);
     }
 
-    /// Where a member streams its log.
+    /// The replication address of a member.
     fn upstream_of(&self, id: &NodeId) -> Option<Upstream> {
         let membership = &self.membership;
         let index = membership.index_of(id)?;
@@ -87,7 +87,7 @@ impl Elector {
         self.target.is_none_or(|target| self.position >= target)
     }
 
-    /// Turns what the machine has decided since the last call into steps.
+    /// Turns the election's new decisions into steps.
     pub(super) fn plan_steps(&mut self, cx: &mut Context<'_>, now: Instant) {
         let epoch = self.epoch();
         let won = self.leads().then_some(epoch);
@@ -249,7 +249,7 @@ impl Elector {
         true
     }
 
-    /// A change of role that the election wanted is complete.
+    /// Completes the running step, once the role change that it requested has ended.
     pub(super) fn decided_change_ended(&mut self, cx: &mut Context<'_>) {
         let now = cx.env.now().monotonic;
         match self.doing.clone() {

@@ -1,4 +1,4 @@
-//! What follows from a change of the view: Sentinel's events, and the end of connections to a member whose role has changed.
+//! Derives the consequences of a change in the group: Sentinel events, and whether clients must be disconnected after a role change.
 
 use super::{GroupView, MemberView};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Change {
         self.has_new_primary() && self.after.last_primary == Some(self.after.own)
     }
 
-    /// The channels and messages that a Sentinel publishes for it.
+    /// The channels and messages that Redis Sentinel would publish for this change.
     pub(crate) fn events(&self, service: &str) -> Vec<(&'static str, String)> {
         let (old, new) = (self.before.master(), self.after.master());
         let instance = |member: &MemberView, master: &MemberView| {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_awaits_the_successor_of_a_primary_that_is_still_up_for_a_limited_time() {
+    fn a_follower_waits_a_limited_time_for_a_successor_after_a_live_primary_steps_down() {
         let (group, late) = (group(), START + SUCCESSOR_WAIT);
         let awaits = |primary, up, now| {
             group.update(&status(primary, up), &[], now);

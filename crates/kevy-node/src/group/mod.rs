@@ -1,6 +1,6 @@
-//! The members of `[cluster] peers` as clients are told of them: who is primary, who is up, and where each is reached.
+//! The members of `[cluster] peers` as reported to clients: which one is primary, which are up, and their addresses.
 //!
-//! Shard 0 writes the view from what the election or the scopes say; `SENTINEL`, `CLUSTER` and redirections read it on any shard.
+//! Shard 0 updates this view from the election or the scopes. `SENTINEL`, `CLUSTER` and redirections read it on any shard.
 
 mod events;
 
@@ -20,7 +20,8 @@ use std::time::Duration;
 /// How long a requested handover may take.
 pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long questions for the primary wait in each phase of a hand-over: while it catches its successor up, and until that leads.
+/// How long a client that asks for the primary's address waits in each phase of a hand-over: while the successor
+/// catches up, and until it is primary.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) const NOT_PRIMARY: &str = "ERR FAILOVER is not valid when server is a replica.";
@@ -28,7 +29,7 @@ pub(crate) const IN_PROGRESS: ErrorReply = ErrorReply::text("INPROG Failover alr
 pub(crate) const NO_REPLICA: ErrorReply =
     ErrorReply::text("NOGOODSLAVE No suitable replica to promote");
 
-/// How far a primary is with handing its role over.
+/// The progress of a primary's hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailoverState {
     /// The target catches up.
@@ -53,23 +54,23 @@ impl FailoverState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Status {
     pub(crate) epoch: u64,
-    /// The place in the table of the member that accepts writes.
+    /// The index of the member that accepts writes.
     pub(crate) primary: Option<usize>,
-    /// A bit for each member that is heard.
+    /// A bit for each member that is up.
     pub(crate) up: u32,
     /// A bit for each member that is known to be an embedded store, which has no clients.
     pub(crate) embedded: u32,
     /// A bit for each member that has been removed in this run.
     pub(crate) removed: u32,
-    /// Some member has other prefixes in `scopes`, or none.
+    /// Some member's `scopes` setting has different prefixes, or none.
     pub(crate) is_editing: bool,
-    /// This member is giving the primary's role away, or taking it up.
+    /// This member is handing the primary role over, or is becoming primary.
     pub(crate) is_handing_over: bool,
-    /// Counts the changes of announcements.
+    /// Incremented whenever a member's announcement changes.
     pub(crate) announcements: u64,
 }
 
-/// One member.
+/// A member as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct MemberView {
@@ -81,7 +82,7 @@ pub(crate) struct MemberView {
     pub(crate) is_up: bool,
     pub(crate) is_embedded: bool,
     pub(crate) is_removed: bool,
-    /// Whether that member's shard ports and this one's serve all keys, whatever their scopes.
+    /// Whether the shard ports of both the described member and the local one serve all keys, regardless of scopes.
     pub(crate) is_in_cluster: bool,
     /// The slot ranges of the member's shard ports. Until it announces its shard count, only the first port is used.
     pub(crate) map: SlotMap,
@@ -89,7 +90,7 @@ pub(crate) struct MemberView {
 }
 
 impl MemberView {
-    /// `host:port` of its client port, as it can be connected to.
+    /// The `host:port` of the member's client port, with an IPv6 address in brackets.
     pub(crate) fn address(&self) -> String {
         if self.host.contains(':') {
             format!("[{}]:{}", self.host, self.port)
@@ -103,7 +104,7 @@ impl MemberView {
     }
 }
 
-/// The group at one moment.
+/// A snapshot of the group's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupView {
     /// The members, in the order of `[cluster] peers`.
@@ -111,7 +112,7 @@ pub(crate) struct GroupView {
     own: usize,
     epoch: u64,
     primary: Option<usize>,
-    /// The last primary that this run has known.
+    /// The last primary that this process has seen.
     last_primary: Option<usize>,
     /// This member has been the primary in this run.
     has_led: bool,
@@ -139,7 +140,7 @@ impl GroupView {
         self.primary.map(|index| &self.members[index])
     }
 
-    /// The primary, or during an election the last one that this run has known.
+    /// The primary, or during an election the last primary that this process has seen.
     pub(crate) fn last_primary(&self) -> Option<&MemberView> {
         self.last_primary.map(|index| &self.members[index])
     }
@@ -189,12 +190,12 @@ pub(crate) struct Group {
     membership: Membership,
     own: Announcement,
     elects: bool,
-    /// For a member that announces nothing: how far the shards' ports are from the client port here.
+    /// The distance from the local client port to the shard ports. It is assumed for members that have not announced their ports.
     shard_port_offset: u16,
     view: RwLock<Arc<GroupView>>,
 }
 
-/// What this member announces.
+/// The addresses and shard count that this member announces to the others.
 pub(crate) fn own_announcement(settings: &Settings, shards: u16) -> Announcement {
     let (cluster, mut own) = (&settings.cluster, Announcement::default());
     own.host.clone_from(&cluster.announce_host);
@@ -233,7 +234,7 @@ impl Group {
         Arc::clone(&self.view.read())
     }
 
-    /// Takes a new status, with what each member has announced.
+    /// Replaces the view with one built from `status` and the members' announcements.
     pub(crate) fn update(
         &self,
         status: &Status,

@@ -1,4 +1,4 @@
-//! Shard 0 makes and accepts the keep-alive connections, and leaves them to its host.
+//! Shard 0 opens and accepts the keep-alive connections between members, and then hands them to its host.
 
 use crate::base::{Env, Slot};
 use kevy_member::{KEEP_ALIVE_MAGIC, KeepAlive, KeepAlives};
@@ -12,7 +12,7 @@ pub(crate) fn is_of_keep_alive(number: u64) -> bool {
     number >> 58 == 1
 }
 
-/// What a connection to the election port has turned out to be.
+/// The kind of a connection to the election port, judged by its first bytes.
 pub(crate) enum Opening {
     Undecided,
     KeepAlive,
@@ -26,7 +26,7 @@ pub(crate) struct KeepAliveLinks {
     /// Accepted connections that have sent at most a prefix of the keep-alive magic. The election or the scopes limit
     /// their number.
     undecided: BTreeMap<Slot, Vec<u8>>,
-    /// The connections that go to the host in place of being closed.
+    /// The connections that are handed to the host instead of being closed.
     leaving: BTreeMap<Slot, KeepAlive>,
     connects: VecDeque<(u64, String)>,
 }
@@ -88,7 +88,7 @@ impl KeepAliveLinks {
         })
     }
 
-    /// The shard is done with a connection. Returns what the host is to run over it, if anything.
+    /// Forgets a connection. If it is a keep-alive connection, returns the state machine that the host must run on it.
     pub(crate) fn release(&mut self, slot: Slot) -> Option<KeepAlive> {
         self.undecided.remove(&slot);
         self.leaving.remove(&slot)

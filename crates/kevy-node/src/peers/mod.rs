@@ -1,4 +1,4 @@
-//! The sockets between members. Shard 0 carries them for the [`Links`] of its election or of its scopes.
+//! The sockets between members. Shard 0 manages them for the [`Links`] of the election or of the scopes.
 
 mod keep_alive;
 
@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 const WITHOUT_SCOPES: u64 = 1 << 62;
 const WITH_SCOPES: u64 = 1 << 61;
 
-/// Whether a connection that was asked for with this number is one of the election.
+/// Whether `number` identifies an outgoing election connection.
 pub fn is_of_election(number: u64) -> bool {
     number >> 62 == 1
 }
 
-/// The link for which a connection was asked for with this number, if it leads to a member.
+/// The member link that the outgoing connection `number` belongs to, if any.
 pub(crate) fn link_of_number(number: u64) -> Option<LinkId> {
     (is_of_election(number) || number >> 61 == 1).then_some(LinkId(number % WITH_SCOPES))
 }
@@ -45,7 +45,7 @@ impl Peers {
         self.connects.pop_front()
     }
 
-    /// Does what the links ask for.
+    /// Carries out a connect, send or close that the links have requested.
     pub(crate) fn carry_out(&mut self, env: &mut Env, action: Action) {
         if let Action::Connect(link, address) = action {
             let kind = if env.router().is_some() {
@@ -66,7 +66,7 @@ impl Peers {
         }
     }
 
-    /// A connection was accepted, or made for a link.
+    /// Registers a new socket. `link` is `None` if the connection was accepted.
     pub(crate) fn connected(
         &mut self,
         env: &mut Env,

@@ -7,14 +7,14 @@ use kevy_proto::replication::Position;
 use kevy_replicate::{Incoming, Sink, SinkEffect, SinkReport};
 use std::time::Duration;
 
-/// When entries are tried again that a slow command or a reload has held up.
+/// The delay before entries are retried when a slow command or a reload has blocked them.
 const APPLY_AGAIN_AFTER: Duration = Duration::from_millis(1);
-/// How many entries are taken from the sink before they are applied.
+/// The most received entries that are applied in one batch.
 const BATCH_ENTRIES: usize = 1024;
-/// After how many bytes of entries a turn takes no further one. A piece of a large value counts as that many.
+/// A turn applies no further entry after this many bytes. One chunk of a large value uses up the whole budget.
 const BYTES_PER_TURN: usize = 64 * 1024;
 
-/// How much of the stream this turn has taken.
+/// How much of the primary's stream this event-loop turn has consumed.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     spent_bytes: usize,
@@ -22,7 +22,7 @@ pub(super) struct Budget {
     pub(super) is_behind: bool,
 }
 
-/// What the sink has brought that needs the stores.
+/// Received replication work that needs access to the stores.
 #[derive(Debug)]
 pub(crate) enum Taken {
     /// Nothing more for now, besides the entries that are pending.
@@ -54,8 +54,7 @@ impl Replication {
         }
     }
 
-    /// Whether this turn's budget allows more entries. A replica that stops following takes all
-    /// that it has received.
+    /// Whether this turn's budget allows more entries. A replica that is about to stop following ignores the budget.
     fn may_take_entries(&self, env: &Env) -> bool {
         let most_bytes = env.large_value_bytes().unwrap_or(BYTES_PER_TURN);
         self.budget.spent_bytes < most_bytes || self.is_stopping
@@ -65,7 +64,7 @@ impl Replication {
         self.budget.spent_bytes = 0;
     }
 
-    /// Whether the stream brings more than this turn applies.
+    /// Whether received entries may have been left for the next turn.
     pub(crate) fn is_behind_budget(&self) -> bool {
         self.budget.is_behind
     }
@@ -99,7 +98,7 @@ impl Replication {
                     cx.env.is_mutant(Mutation::OverdrawnBudget) && !self.may_take_entries(cx.env);
                 self.pending.push_back(entry);
             }
-            // Only a primary with a stream for each shard has transactions, and it refuses this replica.
+            // Only primaries of earlier releases, with one stream per shard, send transaction parts. They refuse this replica.
             SinkEffect::Part(_)
             | SinkEffect::PartVoid(_)
             | SinkEffect::PartsForgotten
@@ -114,25 +113,25 @@ impl Replication {
         None
     }
 
-    /// The last entry that is applied here.
+    /// The offset of the last applied entry.
     fn applied_offset(&self) -> u64 {
         let sink = self.sink();
         let position = sink.and_then(|sink| sink.position());
         position.map_or(0, |position| position.offset)
     }
 
-    /// Takes the entries that wait. They must be logged, or returned.
+    /// Takes the pending entries. The caller must log them, or give them back with `return_pending`.
     pub(crate) fn lend_pending(&mut self) -> Vec<Incoming> {
         std::mem::take(&mut self.pending).into()
     }
 
-    /// The entries cannot be applied now. With an `env` they are tried again soon, and otherwise once the log has recovered.
+    /// Requeues entries that cannot be applied now. With an `env` they are retried soon, and otherwise once the log has recovered.
     pub(crate) fn return_pending(&mut self, entries: Vec<Incoming>, env: Option<&Env>) {
         self.pending = entries.into();
         self.apply_at = env.map(|env| env.now().monotonic + APPLY_AGAIN_AFTER);
     }
 
-    /// Logs entries, which count as applied from now on. Returns the epoch that their readers wait for.
+    /// Logs entries, which count as applied from now on. Returns the log epoch that reads of their keys must wait for.
     pub(crate) fn log_entries(&mut self, cx: &mut Context<'_>, entries: &[Incoming]) -> u64 {
         self.apply_at = None;
         let received = entries
@@ -153,7 +152,7 @@ impl Replication {
         epoch
     }
 
-    /// A store could not apply `request` of the primary's stream.
+    /// Requests a full sync, because a store could not apply `request` from the primary's stream.
     pub(crate) fn note_rejected(&mut self, cx: &mut Context<'_>, request: &str) {
         let offset = self.applied_offset();
         cx.env.emit(NodeEvent::EntryRejected(offset));

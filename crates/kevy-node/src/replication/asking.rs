@@ -6,21 +6,21 @@ use crate::base::Env;
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::encode_request;
 
-/// The most that is read of a reply.
+/// The size limit of a reply.
 const MAX_REPLY_BYTES: usize = 64 * 1024;
-/// Numbers of connections for questions have this bit; those of sinks do not.
+/// The bit that distinguishes the number of a query connection from that of a replication connection.
 pub(super) const QUESTION: u64 = 1 << 63;
 
-/// What a question is for, and so who gets its answer.
+/// The purpose of a query, which determines the handler of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// A role change queries the server that it concerns.
+    /// `REPLICAOF` or `FAILOVER` queries the server that it names.
     Change,
-    /// The Redis that this node follows is asked for fields of hashes.
+    /// The upstream Redis is asked whether hash fields exist.
     Fields,
 }
 
-/// A question under way.
+/// A query to another server that awaits its replies.
 #[derive(Debug)]
 pub(super) struct Question {
     subject: Subject,
@@ -33,7 +33,7 @@ pub(super) struct Question {
 }
 
 impl Replication {
-    /// Asks the node whose clients connect to `address`; what it answers comes to `take_node_answer`.
+    /// Sends `request` to the client port at `address`. The reply is passed to `take_node_answer`.
     pub(super) fn ask_node(&mut self, env: &mut Env, address: &str, request: &[&str]) {
         let mut encoded = BytesMut::new();
         encode_request(request.iter().map(|word| word.as_bytes()), &mut encoded);
@@ -73,12 +73,12 @@ impl Replication {
         Some(question.requests.clone())
     }
 
-    /// The connection for a question could not be made, or has ended.
+    /// Fails a query, because its connection could not be opened or was closed.
     pub(super) fn question_failed(&mut self, env: &Env, number: u64, reason: &str) {
         self.end_question(env, number, Some(reason));
     }
 
-    /// Takes bytes of an answer. Returns whether it is complete, so that the connection can be closed.
+    /// Handles reply bytes. Returns whether the query has ended, so that the connection can be closed.
     pub(super) fn answer_bytes(&mut self, env: &Env, number: u64, bytes: &[u8]) -> bool {
         let Some(question) = self.questions.iter_mut().find(|it| it.number == number) else {
             return true;
@@ -112,7 +112,7 @@ impl Replication {
         }
     }
 
-    /// Nobody waits for a node's answer any more.
+    /// Cancels the pending query of a role change.
     pub(super) fn forget_asked_node(&mut self) {
         self.forget_question(Subject::Change);
     }

@@ -1,5 +1,5 @@
-//! The backlog is the last `replication_buffer_size` bytes of the log. The source holds its tail in memory, and replicas that are
-//! further behind get their entries from the segments.
+//! The backlog is the last `replication_buffer_size` bytes of the log. `Source` keeps the newest entries in memory, and
+//! replicas that lag further get their entries from the log segments.
 
 use super::Replication;
 use super::config::backlog_bytes;
@@ -11,24 +11,24 @@ use std::collections::BTreeMap;
 
 /// The most bytes of entries that stay in memory, unless the newest alone is larger.
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
-/// The tail is at most this part of the backlog.
+/// The in-memory tail is at most the backlog size divided by this number.
 const TAIL_PART: usize = 8;
-/// The least and the most that one read asks for. A replica gets another read once less than one waits to be sent to it.
+/// The minimum and maximum size of a backlog read. The next read for a replica starts once less than one read's worth is unsent.
 const READ_BYTES: (usize, usize) = (256, 512 * 1024);
 
-/// The backlog on disk, and who reads it.
+/// The backlog on disk, and the replicas that read it.
 #[derive(Debug, Default)]
 pub(super) struct DiskBacklog {
-    /// One for each connection that is behind the tail.
+    /// A reader for each replica that needs entries which are no longer in memory.
     readers: BTreeMap<LinkId, BacklogReader>,
-    /// The connection that got the last read. They take turns.
+    /// The connection that got the last read. Connections are served round-robin.
     last_served: Option<LinkId>,
-    /// No read can begin before some operation on a file has ended.
+    /// No read can begin until a running disk operation has completed.
     awaits_disk: bool,
     limit_bytes: u64,
     range: Option<BacklogRange>,
     superseded_bytes: u64,
-    /// Some other node may have entries of this run.
+    /// Another node may have replicated entries since this process started.
     is_shared: bool,
 }
 
@@ -42,13 +42,12 @@ fn read_bytes(env: &Env) -> usize {
 }
 
 impl Replication {
-    /// Whether a backlog is needed. No replica can ask a replica of a Redis for entries before the
-    /// cut-over.
+    /// Whether a backlog is needed. A replica of a Redis needs none, since it can have no replicas until it is promoted.
     pub(super) fn keeps_backlog(&self) -> bool {
         !(self.follows_redis() && self.is_replica())
     }
 
-    /// Shortens the backlog to its limit, and to what full syncs need. Called once per turn.
+    /// Trims the backlog to its limit, but keeps the entries that running full syncs need. Called once per turn.
     pub(super) fn trim_backlog(&mut self, env: &Env, log: &mut Log) {
         self.disk.limit_bytes = if self.keeps_backlog() {
             backlog_bytes(env) as u64
@@ -63,7 +62,7 @@ impl Replication {
             || self.is_replica()
             || env.elects()
             || env.has_scopes();
-        // As in Redis, a primary keeps nothing for replicas before it has had one.
+        // As in Redis, a primary keeps no backlog until its first replica has connected.
         if !self.disk.is_shared
             && let Some(snapshot) = log.journal().config().manifest.snapshot
             && log.has_outrun_earlier_replicas()
@@ -78,7 +77,7 @@ impl Replication {
         }
     }
 
-    /// Tells the source what the log can supply. This precedes new entries, which push older ones out of the memory.
+    /// Tells the source which entries can be read from disk. Must be called before new entries push older ones out of memory.
     #[inline]
     pub(super) fn note_logged(&mut self, log: &Log) {
         let last = self.source.last_offset() + log.unstreamed_entries();
@@ -95,12 +94,12 @@ impl Replication {
         self.source.wanted_entries(read_bytes(env)).next().is_some()
     }
 
-    /// Whether a read may have become possible since the last attempt, because a replica has taken its entries.
+    /// Whether a replica has consumed its buffered entries, so that another backlog read should be attempted.
     pub(super) fn is_backlog_read_due(&self, env: &Env) -> bool {
         !self.disk.awaits_disk && self.wants_backlog(env)
     }
 
-    /// The next read for a replica. `lock` gives the log, unless another read is in the way.
+    /// The next backlog read for a replica. `lock` returns the locked log, or `None` while another read is running.
     pub(crate) fn poll_backlog<L: std::ops::Deref<Target = Log>>(
         &mut self,
         env: &Env,
@@ -110,6 +109,7 @@ impl Replication {
         let log = self.disk.awaits_disk.then(lock)??;
         let (disk, read_bytes) = (&mut self.disk, read_bytes(env));
         let mut wanted: Vec<_> = self.source.wanted_entries(read_bytes).collect();
+        // Round-robin: the connections after the last one served come first.
         wanted.sort_by_key(|(link, _)| Some(*link) <= disk.last_served);
         wanted.into_iter().find_map(|(link, offset)| {
             let reader = disk.readers.entry(link).or_default();
@@ -119,8 +119,7 @@ impl Replication {
         })
     }
 
-    /// Takes the result of a read of the backlog. If it has failed, returns the position of the log
-    /// before which the backlog is to be dropped.
+    /// Handles the result of a backlog read. After a failure, returns the log position before which the backlog must be dropped.
     pub(crate) fn handle_backlog(&mut self, env: &Env, result: DiskResult) -> Option<u64> {
         let link = self.disk.last_served?;
         let reader = self.disk.readers.get_mut(&link)?;
@@ -137,7 +136,7 @@ impl Replication {
         Some(self.disk.readers.remove(&link)?.end_of_file())
     }
 
-    /// The fields of `INFO` that tell where the backlog is.
+    /// The `INFO` fields on the size of the backlog in memory and on disk.
     pub(super) fn backlog_fields(&self) -> [(&'static str, String); 5] {
         let in_memory = self.source.backlog().held_bytes() as u64;
         let (first, on_disk) = self

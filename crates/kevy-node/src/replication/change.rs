@@ -7,7 +7,7 @@
 //! fail over ask the target -> hold writes -> fence them -> the target has everything -> it leads -> follow it
 //! ```
 //!
-//! Fenced writes are refused, or in a failover [wait](super::holding). Whatever fails puts things back as they were.
+//! Fenced writes are refused, or in a failover [wait](super::holding). If a step fails, the node returns to its previous role.
 
 mod answer;
 
@@ -25,7 +25,7 @@ use kevy_proto::resp::ErrorReply;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// Why a replica cannot lead.
+/// The error for promoting a replica whose full sync is incomplete.
 pub(super) const INCOMPLETE: &str = "the data is not complete: wait until master_link_status is up, or restart this replica to roll back to its previous copy, and try again";
 
 /// Why a member of an electing group refuses `REPLICAOF`.
@@ -42,11 +42,11 @@ pub enum Fence {
     Deposed,
 }
 
-/// A change under way.
+/// A running role change.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) role_request: RoleRequest,
-    /// The client that waits for the change; `None` if the election or the finder began it.
+    /// The client that waits for the change. `None` if the election or primary discovery began it.
     pub(super) caller: Option<Caller>,
     pub(super) step: Step,
     pub(super) until: Option<Instant>,
@@ -54,7 +54,7 @@ pub(super) struct Change {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The other node is asked for its port base.
+    /// The other node is asked for its replication port.
     Asking,
     /// Waits until `left` more shards pause their clients' writes, which the fence would otherwise
     /// refuse.
@@ -63,7 +63,7 @@ pub(super) enum Step {
     Fencing(Next),
     /// A failover waits for its target to catch up.
     HandingOver(Upstream),
-    /// The target is asked to lead.
+    /// The target is asked to become primary.
     Promoting(Upstream),
     /// The node stops following.
     Stopping(Next),
@@ -71,14 +71,14 @@ pub(super) enum Step {
     Beginning,
 }
 
-/// What follows when the node has stopped.
+/// The role that the node takes once it has stopped writing or following.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     /// The node will write in this epoch.
     Lead(Epoch),
     /// The node will follow this upstream, in this epoch or a later one.
     Follow(Upstream, Epoch),
-    /// The node will follow the Redis or Valkey whose clients connect there.
+    /// The node will follow the Redis or Valkey at this address.
     FollowRedis(Upstream),
     /// The node waits for the election's next instruction.
     Rest,
@@ -133,7 +133,7 @@ impl Replication {
         }
     }
 
-    /// Writes stop, so that the election can make another member primary.
+    /// Begins a hand-over to `member` by pausing writes, so that the election can make that member primary.
     pub(crate) fn begin_to_give(
         &mut self,
         env: &Env,
@@ -153,7 +153,7 @@ impl Replication {
         self.events.push(Event::HoldWrites);
     }
 
-    /// Whether a change is under way.
+    /// Whether a role change is running.
     pub(crate) fn is_changing(&self) -> bool {
         self.change().is_some()
     }
@@ -174,7 +174,7 @@ impl Replication {
         })
     }
 
-    /// The change cannot be completed: things go back to what they were.
+    /// Aborts the role change, lifts the write fence if it was set, and reports the error.
     pub(super) fn fail_change(&mut self, why: &str) {
         tracing::warn!("The role change failed: {why}");
         if !matches!(
@@ -201,7 +201,7 @@ impl Replication {
         self.change()?.until
     }
 
-    /// A shard holds its clients' writes, and those that it had taken have run.
+    /// Counts a shard that has paused new writes and finished its running ones. Fences writes once all shards have.
     pub(crate) fn count_held(&mut self) {
         if let Some(change) = self.change_mut()
             && let Step::Holding { left, next, to } = &mut change.step
@@ -249,7 +249,7 @@ impl Replication {
         }
     }
 
-    /// The change has come to its last step, which takes no further time.
+    /// Enters the last step of the role change, which has no timeout.
     pub(super) fn begin_last_step(&mut self) {
         if let Some(change) = self.change_mut() {
             (change.step, change.until) = (Step::Beginning, None);
@@ -259,6 +259,7 @@ impl Replication {
     /// Continues the change once the node has stopped following (if `followed`) or writing.
     fn go_on_stopped(&mut self, cx: &mut Context<'_>, next: Next, followed: bool) {
         match next {
+            // `REPLICAOF NO ONE` on an elected primary only ends its link to a Redis.
             Next::Lead(Epoch(0)) if !self.is_replica() => self.cut_group_over(),
             Next::Lead(epoch) => self.lead_if_consistent(cx, epoch),
             Next::Follow(upstream, floor) => self.begin_following(upstream, floor, followed),
@@ -271,7 +272,7 @@ impl Replication {
         }
     }
 
-    /// Writes have stopped: the election does the rest.
+    /// Passes the hand-over to the election, now that writes have stopped.
     fn give_to(&mut self, env: &Env, member: NodeId) {
         let change = self.take_change();
         let Some(Change { caller, until, .. }) = change else {
@@ -285,8 +286,7 @@ impl Replication {
         ));
     }
 
-    /// If the node has `followed` another primary, the next one is asked to continue from what is here, provided that this is a state
-    /// that a primary had.
+    /// Starts to follow `upstream`. A node that has `followed` another primary requests a partial resync only if its data is consistent.
     fn begin_following(&mut self, upstream: Upstream, floor: Epoch, followed: bool) {
         let anew = followed && !self.node.serves_consistent_state();
         if followed {
@@ -312,7 +312,7 @@ impl Replication {
             return self.fail_change(INCOMPLETE);
         }
         if !self.node.serves_consistent_state() && !cx.catch_up.has_fetched_all {
-            // A voter that the catch-up had given up on has sent data after all, so this node cannot lead.
+            // A voter that had timed out during the catch-up has sent incomplete data after all, so this node cannot become primary.
             self.tell_election(Notice::CannotLead(epoch));
             return self.end_change(Ok(()));
         }

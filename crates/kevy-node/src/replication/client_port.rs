@@ -1,4 +1,4 @@
-//! Follows a kevy that has no ports for replicas, over the port of its clients.
+//! Replicates over the client port of a kevy primary that has no replication ports.
 //!
 //! The replica opens its connection with `REPLCONF STREAM 0`. The primary answers `+OK` and gives the connection to its shard 0,
 //! and the usual handshake follows. The replica sends nothing in between, so no bytes have to move with the connection.
@@ -26,8 +26,8 @@ impl Preamble {
         self.0.is_empty()
     }
 
-    /// Returns what of the received `bytes` is for the sink. An error reply is passed on, and the
-    /// sink treats it as the refusal of its handshake.
+    /// Strips the expected `+OK` from `bytes`, and returns the rest. An error reply is not stripped, and the sink
+    /// treats it as a refusal of its handshake.
     pub(super) fn strip<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let count = self.0.len().min(bytes.len());
         if bytes[..count] != self.0[..count] {
@@ -40,7 +40,7 @@ impl Preamble {
 }
 
 impl Replication {
-    /// On shard 0: where to follow the kevy that serves clients at `server`, and has named this `port_base`.
+    /// On shard 0: the replication address of the kevy whose client address is `server`. A `port_base` of 0 selects the client port.
     pub(super) fn upstream_of(&self, server: Upstream, port_base: u16) -> Upstream {
         let is_client_port = port_base == 0;
         *self.shared.client_port.lock() = is_client_port.then(|| server.clone());
@@ -54,7 +54,7 @@ impl Replication {
         }
     }
 
-    /// Whether [`Replication::upstream_of`] has last found that `upstream` streams over the port of its clients.
+    /// Whether the last call of [`Replication::upstream_of`] found that `upstream` replicates over its client port.
     pub(super) fn is_client_port(&self, upstream: &Upstream) -> bool {
         self.shared.client_port.lock().as_ref() == Some(upstream)
     }

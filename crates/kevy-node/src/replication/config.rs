@@ -1,4 +1,4 @@
-//! How the node's source and sink are set up.
+//! Configures the state machines for the primary's side (`Source`) and the replica's side (`Sink`) of replication.
 
 use super::backlog::tail_bytes;
 use crate::base::{Env, Mutation};
@@ -9,7 +9,7 @@ use kevy_proto::rng::Rng;
 use kevy_replicate::{Sink, SinkConfig, Source, SourceConfig};
 use std::time::Duration;
 
-/// A source for this node, whose state is of this history.
+/// Creates the primary-side state machine, for data at `offset` of `history`.
 pub(super) fn new_source(env: &Env, history: History, offset: u64) -> Source {
     let mut source = Source::new(source_config(env), history, offset);
     source.set_sync_reserve(env.tuning().sync_reserve_bytes);
@@ -24,7 +24,6 @@ pub(super) fn apply_voters(env: &Env, source: &mut Source) {
     }
 }
 
-/// How the node's source is set up.
 fn source_config(env: &Env) -> SourceConfig {
     let settings = &env.settings().replication;
     SourceConfig {
@@ -41,7 +40,7 @@ pub(crate) fn backlog_bytes(env: &Env) -> usize {
     env.settings().replication.replication_buffer_size as usize
 }
 
-/// A sink for this node, whose state is at `position`.
+/// Creates the replica-side state machine, for data at `position`.
 pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     let rng = Rng::from_seed(env.rng().next_u64());
     let mut sink = Sink::new(sink_config(env), position, rng, env.now().monotonic);
@@ -60,7 +59,6 @@ pub(super) fn new_sink(env: &mut Env, position: Option<Position>) -> Sink {
     sink
 }
 
-/// How the node's sink is set up.
 pub(super) fn sink_config(env: &Env) -> SinkConfig {
     let config = &env.config().replication;
     let usual = SinkConfig::new(&config.replica_id, Some((ShardId(0), 1)));

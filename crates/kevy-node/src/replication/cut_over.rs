@@ -1,23 +1,23 @@
-//! A cut-over makes a replica of a Redis a primary. The id of the history branch that it begins encodes the server that
-//! was followed, so a restart does not follow that server again and discard the later writes.
+//! A cut-over promotes a replica of a Redis to primary. The id of the new history branch encodes the address of that
+//! Redis, so that a restart does not follow it again and discard the later writes.
 //!
-//! In a group, the primary also begins a branch when it starts to follow a Redis. A winner whose last entry is of such a branch has
-//! no write of a client, and follows on.
+//! In a group, the primary also begins a branch when it starts to follow a Redis. If an election winner's last entry is
+//! on such a branch, no client has written since, and the winner keeps following the Redis.
 
 use super::upstream::Upstream;
 use kevy_proto::replication::HistoryId;
 
-/// The high 32 bits of the branches with which an elected primary begins and ends a link.
+/// The high 32 bits of the history ids that mark where an elected primary starts and stops following a Redis.
 const LINKED: u128 = 0x4c49_4e4b;
 const UNLINKED: u128 = 0x4355_544f;
 
-/// FNV-1a, which every release computes alike.
+/// Hashes the address with FNV-1a, which gives the same result in every release.
 fn fingerprint(upstream: &Upstream) -> u32 {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     upstream.to_string().bytes().fold(0x811c_9dc5, mix)
 }
 
-/// An id that names two servers: the one that was followed last, and the one of the configuration.
+/// A history id that encodes two addresses: the last followed server and the configured one.
 pub(super) fn branch_after(servers: [&Upstream; 2], random: u64) -> HistoryId {
     let [first, second] = servers.map(|server| u128::from(fingerprint(server)));
     HistoryId(first << 96 | second << 64 | u128::from(random))
@@ -30,7 +30,7 @@ pub(super) fn is_after(branch: HistoryId, upstream: &Upstream) -> bool {
         .contains(&fingerprint(upstream))
 }
 
-/// The branch in which an elected primary follows `upstream`, or has been cut over.
+/// The history id for an elected primary that starts to follow the Redis `upstream`, or with `None` stops following.
 pub(super) fn group_branch(upstream: Option<&Upstream>, random: u64) -> HistoryId {
     let high = upstream.map_or(UNLINKED << 32, |upstream| {
         LINKED << 32 | u128::from(fingerprint(upstream))

@@ -1,7 +1,7 @@
-//! A sync that would discard writes which its source never had sets the old copy aside.
+//! Preserves a replica's old data files (*sets them aside*) if a full sync would discard writes that the primary never had.
 //!
-//! The checkpoint holds that copy until the new one is whole (`visibility`). If it has such writes, the node
-//! leaves the checkpoint's files by a snapshot, and moves these files instead of dropping the checkpoint.
+//! A checkpoint protects the old files until the new data is complete (`visibility`). If they contain such writes, the node takes a
+//! snapshot so that it no longer needs them, and moves them to a separate directory instead of deleting them.
 
 use super::{Context, Replication};
 use crate::base::{Env, Mutation, NodeEvent};
@@ -11,18 +11,18 @@ use kevy_proto::replication::{Continuity, History, HistoryId, Position};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-/// The high bits of a branch that is a copy of a Redis.
+/// The high bits of a history id that marks data as replicated from a Redis.
 const REDIS_BRANCH: u128 = 0x5245_4449;
 const REDIS_BRANCH_SHIFT: u32 = 96;
 
-/// The shared state of setting an old copy aside.
+/// The shared state for preserving the old data files after a full sync.
 #[derive(Debug, Default)]
 pub(crate) struct SharedDiscards {
-    /// Why the copy of the present checkpoint has to be kept, if it has to.
+    /// Why the files of the current checkpoint must be preserved, if they must.
     reason: Mutex<Option<AsideReason>>,
-    /// The node has confirmed the last `Settle` while it still needs files of the old copy.
+    /// The log still used some of the old files when the node confirmed the last `Settle` step.
     is_copy_in_use: AtomicBool,
-    /// How many copies were set aside since the shards started, and the last one's directory.
+    /// How many times old data was preserved since the shards started, and the latest directory that it was moved to.
     done: Mutex<(u64, String)>,
 }
 
@@ -47,10 +47,10 @@ pub(super) fn redis_branch(random: u128) -> HistoryId {
     HistoryId(REDIS_BRANCH << REDIS_BRANCH_SHIFT | random >> (u128::BITS - REDIS_BRANCH_SHIFT))
 }
 
-/// Why the state at `offset` of `history` must be set aside; `None` if it is an ancestor of `new`.
+/// Why the data at `offset` of `history` must be preserved before `new` replaces it. `None` if `new` contains all of its writes.
 fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> {
     let branches = history.branches();
-    // A state at a fork belongs to all branches that start there.
+    // The offset of a fork belongs both to the branch that ends there and to those that start there.
     let is_contained = branches.iter().enumerate().any(|(at, branch)| {
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         let (id, epoch) = (Some(branch.id), Some(branch.epoch));
@@ -68,7 +68,7 @@ fn judge(history: &History, offset: u64, new: &Position) -> Option<AsideReason> 
 }
 
 impl Replication {
-    /// The state at `new` is about to replace this node's.
+    /// Decides whether the local data must be preserved, before the primary's snapshot at `new` replaces it.
     pub(super) fn note_replacement(&self, cx: &mut Context<'_>, new: &Position) {
         match judge(self.history(), self.last_offset(), new) {
             // An empty copy of an unrelated history has nothing worth keeping.
@@ -78,7 +78,8 @@ impl Replication {
         }
     }
 
-    /// A snapshot from a Redis may replace this node's state. Redis's stream does not tell whether it has all of an earlier one.
+    /// Decides whether the local data must be preserved, before a Redis snapshot replaces it. Data that itself came
+    /// from a Redis is not preserved, since the protocol does not show whether the new snapshot contains it.
     pub(super) fn note_replacement_by_redis(&self, cx: &mut Context<'_>) {
         let last = self.history().branch_of_entry(self.last_offset());
         let last = last.or(self.history().branches().first());
@@ -89,7 +90,7 @@ impl Replication {
         }
     }
 
-    /// Whether the node needs no file of a copy that is to be set aside. If it does, it takes a snapshot.
+    /// Returns false, and requests a snapshot, while the log still uses old files that are about to be moved away.
     pub(super) fn leave_old_files(&self, env: &Env, log: &mut Log) -> bool {
         let discards = &self.shared.discards;
         if !log.uses_pinned_files() {
@@ -106,7 +107,7 @@ impl Replication {
         false
     }
 
-    /// Drops the checkpoint or sets its copy aside, once the new copy is complete and durable.
+    /// Drops the checkpoint, or moves its files away if they must be preserved. The new data must be complete and durable.
     pub(super) fn drop_checkpoint(&mut self, cx: &mut Context<'_>) {
         let reason = self.shared.discards.reason.lock().take();
         match reason.filter(|_| !cx.env.is_mutant(Mutation::DiscardedCopy)) {
@@ -120,7 +121,8 @@ impl Replication {
         }
     }
 
-    /// The next operation on the old copy or on a Redis's snapshot. A node that syncs has no scopes and saves no RDB file, so their task is free.
+    /// The next disk operation to preserve the old files or to spool a Redis snapshot. It borrows the disk task of
+    /// scopes and RDB saves, which a syncing node does not use.
     #[inline]
     pub(crate) fn poll_sync_files(&mut self, env: &Env) -> Option<DiskOperation> {
         match &mut self.aside {
@@ -129,12 +131,12 @@ impl Replication {
         }
     }
 
-    /// Whether an operation on the old copy or the spool is under way.
+    /// Whether a disk operation on the old data files or on the spooled Redis snapshot is running.
     pub(crate) fn uses_sync_files(&self) -> bool {
         self.spool.is_busy() || self.aside.as_deref().is_some_and(AsideJob::is_busy)
     }
 
-    /// Takes the result of an operation on the old copy or the spool.
+    /// Handles the result of a disk operation on the old data files or on the spooled Redis snapshot.
     pub(crate) fn handle_sync_files(&mut self, cx: &mut Context<'_>, result: DiskResult) {
         if self.spool.is_busy() {
             return self.handle_spool(cx.env, result);
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_set_aside_unless_it_is_a_prefix_of_the_primarys_history() {
+    fn old_data_is_preserved_unless_it_is_a_prefix_of_the_primarys_history() {
         use AsideReason::{Diverged, Unrelated};
         let new = Position {
             history: history(&[(1, 0), (2, 10)]),

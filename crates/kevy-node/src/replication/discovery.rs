@@ -1,5 +1,5 @@
-//! Replicas outside of a cluster that elects follow its primary from one member to the next. Both sides are on shard 0: a member
-//! tells whoever asks what it knows, and a replica's [`Finder`] moves all of its shards at once, as `REPLICAOF` does.
+//! Lets a non-member replica follow a group's primary across failovers. Both sides run on shard 0: a member reports the
+//! member list and the primary on request, and the replica's [`Finder`] switches its upstream as `REPLICAOF` does.
 
 use super::change::Next;
 use super::upstream::Upstream;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// The highest bit in the number of a connection that probes for the primary.
 const PROBE: u64 = 1 << 59;
-/// How often a member refreshes what it tells outside replicas. Whether it has the lease is always current.
+/// How often a member refreshes the member list for non-member replicas. A change of its lease is reported at once.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -26,16 +26,17 @@ pub(super) struct Discovery {
     finder: Option<Finder>,
     /// Distinguishes successive finders, each of which numbers its connections from 1.
     generation: u64,
-    /// `upstream.meta`.
+    /// The file `upstream.meta`, which stores the members' addresses.
     file: SmallFile,
-    /// The file names members of the cluster that the given upstream belongs to.
+    /// `upstream.meta` lists members of the configured upstream's group.
     knows_cluster: bool,
-    /// On a member: when it looks at the election again, and whether it had the lease when it last did.
+    /// On a member: when the member list is next refreshed.
     refresh_at: Instant,
+    /// On a member: whether it was primary with a lease at the last refresh.
     leads: bool,
 }
 
-/// Whether a connection that was asked for with this number is a finder's.
+/// Whether `number` identifies an outgoing connection that probes for the primary.
 pub(super) fn is_probe(number: u64) -> bool {
     number >> 59 == 1
 }
@@ -56,7 +57,7 @@ impl Discovery {
         Some((self.finder.as_mut().filter(|_| is_current)?, link))
     }
 
-    /// What is to be sent over a connection that was made; nothing if it is not wanted any more.
+    /// The request to send over a new probe connection. `None` if the probe is no longer needed.
     pub(super) fn probe_connected(&mut self, number: u64, now: Instant) -> Option<Bytes> {
         let (finder, link) = self.probe(number)?;
         finder.handle_connected(link, now)
@@ -76,8 +77,7 @@ impl Discovery {
 }
 
 impl Replication {
-    /// On a member: keeps what outside replicas are told up to date. Called once per turn, before
-    /// anything is sent.
+    /// On a member: updates the member list for non-member replicas. Called once per turn, before anything is sent.
     pub(crate) fn describe_members(
         &mut self,
         env: &Env,
@@ -101,12 +101,12 @@ impl Replication {
         super::config::apply_voters(env, &mut self.source);
     }
 
-    /// Says whether replicas must know other databases than 0.
+    /// Sets whether there are keys outside database 0, which replicas must then support.
     pub(crate) fn set_has_databases(&mut self, has_databases: bool) {
         self.source.set_has_databases(has_databases);
     }
 
-    /// Forgets the members that were learned of: this node was told to follow `upstream`, or to lead.
+    /// Forgets the discovered members, because this node now follows `upstream`, or with `None` becomes a primary.
     pub(super) fn restart_discovery(&mut self, env: &mut Env, upstream: Option<&Upstream>) {
         self.close_probes(env, |_| true);
         let looks =
@@ -122,7 +122,7 @@ impl Replication {
         });
     }
 
-    /// The operator has named an upstream: it may be of any group.
+    /// Forgets the followed group, because the operator has named a new upstream, which may belong to any group.
     pub(super) fn forget_group(&mut self, env: &Env) {
         let group = std::mem::take(&mut *env.followed()).group;
         if group.is_some() && stores_members(env) {
@@ -130,7 +130,7 @@ impl Replication {
         }
     }
 
-    /// At the start of an outside replica: its upstream may be down, and its members are in the data directory.
+    /// Reads the stored member addresses when a non-member replica starts, since its configured upstream may be down.
     pub(super) fn recall_members(&mut self, env: &Env) {
         if self.discovery.finder.is_some() && stores_members(env) {
             self.discovery
@@ -139,15 +139,15 @@ impl Replication {
         }
     }
 
-    /// What is to be done with `upstream.meta` now.
+    /// The next disk operation on `upstream.meta`.
     pub(crate) fn poll_upstream_file(&mut self, env: &Env) -> Option<DiskOperation> {
-        // The ballot's disk task is free here, since a node never has both a ballot and a finder.
+        // The ballot's disk task is free, since only members have a ballot and only non-members use this file.
         self.discovery
             .file
             .poll(DiskTask::Ballot, env.now().monotonic)
     }
 
-    /// An operation on `upstream.meta` has ended.
+    /// Handles a completed disk operation on `upstream.meta`.
     pub(crate) fn handle_upstream_file(&mut self, env: &Env, result: &DiskResult) {
         let now = env.now().monotonic;
         let Some(SmallFileEvent::Read(bytes)) = self.discovery.file.handle(result, now) else {
@@ -166,7 +166,7 @@ impl Replication {
         }
     }
 
-    /// The server that was named by its clients' port is down. If it was a member of a cluster, the others know the primary.
+    /// Starts primary discovery if an upstream that was given by its client port is down, and the other members of its group are known.
     pub(super) fn look_for_known_cluster(&mut self) {
         if self.discovery.knows_cluster
             && !self.is_changing()
@@ -181,8 +181,8 @@ impl Replication {
         }
     }
 
-    /// On an outside replica: looks for the primary while the upstream is none. A change of role
-    /// goes first. Called once per turn.
+    /// On a non-member replica: searches for the primary while the upstream is not the primary. Pauses during a role
+    /// change. Called once per turn.
     pub(crate) fn drive_finder(&mut self, env: &mut Env) {
         if env.id() == ShardId(0) {
             self.source.set_identity(env.identity());

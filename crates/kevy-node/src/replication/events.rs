@@ -1,5 +1,5 @@
-//! What replication asks of its shard. The shard carries events out in their order, so a message that confirms a step leaves
-//! only when the step has been taken.
+//! The actions that replication requests from its shard. They are carried out in order, so the message that confirms a
+//! step is sent only after the step.
 
 use super::Replication;
 use super::messages::{NodeMessage, ShardMessage};
@@ -17,14 +17,14 @@ pub(crate) enum Event {
     /// Take this replication step after all queued messages.
     Step(ShardMessage),
     ToAllShards(ShardMessage),
-    /// Let the writes of all shards' clients wait.
+    /// Pause client writes on all shards.
     HoldWrites,
     Reply(Caller, Reply),
-    /// What is refused has changed, and perhaps whether keys expire.
+    /// Recompute which commands are refused, and whether this node expires keys.
     AdmissionChanged,
     /// Let the writes that were admitted run, log them, and call [`Replication::quiesced`].
     Quiesce,
-    /// This node writes from now on.
+    /// This node has become a primary.
     Promoted,
     /// This node has become a replica: unblock the clients that wait for keys.
     Demoted,
@@ -33,24 +33,24 @@ pub(crate) enum Event {
     Redis(RedisStep),
 }
 
-/// What the election has to know of replication.
+/// A replication event that is reported to the election.
 #[derive(Debug)]
 pub(crate) enum Notice {
     /// The node's log position must be reported now.
     PositionDue,
-    /// Whether this node fetches from a voter.
+    /// This election winner has started (true) or stopped (false) fetching missing entries from a voter.
     CatchingUp(bool),
     /// The node has stopped serving reads.
     Hidden,
     /// The node is about to serve reads again.
     Consistent,
-    /// This member cannot open the epoch in which it was elected.
+    /// This member has won the election for this epoch, but cannot become primary.
     CannotLead(Epoch),
     /// A role change that the election began is over.
     DecidedChangeEnded,
     /// Writes have stopped: the election can hand over to this member within this time.
     ReadyToHandOver(Option<Caller>, NodeId, Duration),
-    /// The target of a `FAILOVER` has told its name among the members, if it has one. With its address, and the timeout.
+    /// The target of a `FAILOVER` has replied. The fields are the client, the target's member name if any, its address, and the timeout.
     TargetNamed(Caller, Option<String>, String, Duration),
 }
 

@@ -1,7 +1,7 @@
-//! Snapshots for replicas: the keys of one moment, in the log's own frames, while writes go on.
+//! Sends point-in-time snapshots to replicas, in the log's frame format, while writes continue.
 //!
-//! One walk serves all replicas that wait when it begins. The slowest of them sets the pace; one that falls out of the backlog
-//! meanwhile is dropped from it by its machine. The walk and one for a file never run at the same time.
+//! All replicas that are waiting when a snapshot begins share it, and the slowest sets the pace. `Source` removes a replica from the
+//! transfer if it falls out of the backlog meanwhile. A snapshot for replicas and a snapshot to disk never run at the same time.
 
 use super::{Context, Replication};
 use crate::base::{Env, NodeEvent};
@@ -28,8 +28,8 @@ impl Replication {
             && self.source.wants_snapshot().next().is_some()
     }
 
-    /// Begins the snapshot of the stream's last entry, with the walk that `begin` starts over one store or over all. Every store is
-    /// latched, and all commits are in the log.
+    /// Begins a snapshot at the current stream offset. `begin` starts the scan of one store or of all. Every store must
+    /// be latched, and all commits must be in the log.
     pub(crate) fn begin_full_sync(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,7 +67,8 @@ impl Replication {
             }
             match walk.poll(|effects| transfer.send(source, &frames.push(effects.iter()))) {
                 Walked::Step => {}
-                // As with the stream, a replica must get nothing that a restart could take from the primary.
+                // The snapshot ends only once its writes are logged, so that a replica gets nothing that the primary
+                // could lose in a restart.
                 Walked::Complete(keys) if transfer.is_sendable(source) => {
                     transfer.send(source, &frames.end(keys));
                     transfer.end(source);
@@ -79,7 +80,7 @@ impl Replication {
         }
     }
 
-    /// Gives up what is being sent: all keys were removed or are to be replaced, or this node writes no more.
+    /// Abandons the snapshot transfer, because all keys were removed or will be replaced, or this node is no longer primary.
     pub(super) fn abandon_full_sync(&mut self) {
         if let Some(full_sync) = self.full_sync.take() {
             full_sync.transfer.restart(&mut self.source);
@@ -93,7 +94,8 @@ impl Replication {
         (has_work && transfer.has_room(&self.source)).then_some(env.now().monotonic)
     }
 
-    /// Whether a replica cannot apply derived effects, if that has changed since the last call.
+    /// Whether some replica needs the results of commands such as `COPY` instead of the commands. `None` if that is
+    /// unchanged since the last call.
     pub(crate) fn poll_needs_values(&mut self) -> Option<bool> {
         let needs_values = self.source.needs_values();
         if std::mem::replace(&mut self.needs_values, needs_values) == needs_values {

@@ -1,4 +1,4 @@
-//! Writes wait during a change of primary, as in Redis: stock clients do not retry the errors of that moment.
+//! Pauses writes during a change of primary, as Redis does, because standard clients would not retry them after an error.
 
 use super::Replication;
 use crate::base::Env;
@@ -14,8 +14,7 @@ const HOLD_LIMIT: Duration = Duration::from_secs(3);
 pub(super) enum Hold {
     /// The outcome of a handover, which has a timeout of its own.
     Handover,
-    /// Writes wait until this node follows the successor: until then a client that comes back would
-    /// take it for the primary.
+    /// Writes wait until this node follows its successor. Before that, a reconnecting client would still take it for the primary.
     Successor { until: Instant, is_known: bool },
     /// Writes wait until `min_replicas_to_write` replicas are connected.
     Replicas { until: Instant },
@@ -26,7 +25,7 @@ impl Replication {
         self.hold = Some(Hold::Handover);
     }
 
-    /// The primary of a handover has given up its role.
+    /// Keeps writes paused for a limited time after this primary has resigned in a hand-over.
     pub(crate) fn hold_for_successor(&mut self, env: &Env) {
         if self.hold == Some(Hold::Handover) {
             let until = env.now().monotonic + HOLD_LIMIT;
@@ -48,7 +47,7 @@ impl Replication {
         self.hold = Some(Hold::Replicas { until });
     }
 
-    /// The successor is known. Returns whether clients are to be disconnected only when the hold ends.
+    /// Records that the successor is known. Returns whether disconnecting the clients must be deferred until the write pause ends.
     pub(crate) fn note_successor(&mut self) -> bool {
         if let Some(Hold::Successor { is_known, .. }) = &mut self.hold {
             *is_known = true;
@@ -67,7 +66,7 @@ impl Replication {
         }
     }
 
-    /// Whether writes are to wait now.
+    /// Ends the write pause if its condition is met or it has timed out. Returns whether writes are still paused.
     #[inline]
     pub(crate) fn poll_hold(&mut self, env: &Env, stores: &Stores) -> bool {
         let Some(hold) = self.hold else { return false };
@@ -75,7 +74,7 @@ impl Replication {
         let is_overdue = self
             .hold_deadline()
             .is_some_and(|until| until <= env.now().monotonic);
-        // The other shards refuse writes until they have been told otherwise.
+        // The other shards refuse writes until shard 0 has published that they are allowed.
         let is_open =
             self.shared.good_replicas() >= wanted && stores.published_admission().writes.is_none();
         let is_met = match hold {

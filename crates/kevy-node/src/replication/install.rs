@@ -18,8 +18,7 @@ use kevy_proto::resp::RequestBuffer;
 #[derive(Debug)]
 pub(super) enum Install {
     Loading(IncomingKeys),
-    /// The snapshot is loaded beside the keys. It is installed once
-    /// reads have stopped.
+    /// The snapshot is loaded into separate keyspaces. It is installed once reads have stopped.
     Complete(Position, IncomingKeys),
     /// The snapshot has replaced the keys, and must be written to disk.
     InPlace(Position),
@@ -32,13 +31,13 @@ pub(crate) struct IncomingKeys {
     reader: SnapshotReader,
     copy: ReceivedSnapshot,
     libraries: Vec<RequestBuffer>,
-    /// The key count in its last entry.
+    /// The key count from the snapshot's last entry.
     keys: Option<u64>,
     fault: Option<String>,
 }
 
 impl IncomingKeys {
-    /// Hands the effects in the next chunk to `apply`. A fault is reported at the end.
+    /// Decodes a chunk, and passes its effects to `apply`. An error is kept for `verify` to report.
     pub(crate) fn take(&mut self, chunk: &[u8], stores: u16, mut apply: impl FnMut(&Requests<'_>)) {
         if self.fault.is_some() {
             return;
@@ -67,14 +66,13 @@ impl IncomingKeys {
             Ok(())
         });
         self.fault = read.err();
-        // This node's own blocks are smaller than the expanded ones, and load on all of its cores.
+        // Blocks had to be decompressed, so write a new snapshot instead of saving this one. It is smaller, and loads on all cores.
         if self.reader.has_expanded() {
             self.copy.give_up();
         }
     }
 
-    /// The last chunk has arrived, and `loaded` is the number of keys that the stores loaded, or
-    /// their error.
+    /// Checks the snapshot after its last chunk. `loaded` is the number of keys that the stores loaded, or the command that failed.
     fn verify(&mut self, loaded: Result<u64, String>) -> Result<(), String> {
         self.fault.take().map_or(Ok(()), Err)?;
         let found = loaded.map_err(|request| format!("cannot apply the command {request}"))?;
@@ -87,7 +85,7 @@ impl IncomingKeys {
 }
 
 impl Replication {
-    /// A snapshot begins.
+    /// Prepares to receive a new snapshot, and discards any earlier one.
     pub(crate) fn begin_install(&mut self, cx: &mut Context<'_>) {
         if let Some(copy) = self.received_snapshot() {
             copy.discard(cx.log);
@@ -116,7 +114,8 @@ impl Replication {
         matches!(self.install.as_deref(), Some(Install::Loading(_)))
     }
 
-    /// Exchanges the reader of the snapshot, so that its keys can be loaded into all stores. False if none is arriving.
+    /// Swaps the snapshot's reader with `other`, so that the caller can load keys into all stores. Returns false if no
+    /// snapshot is arriving.
     pub(crate) fn swap_incoming(&mut self, other: &mut IncomingKeys) -> bool {
         let Some(Install::Loading(incoming)) = self.install.as_deref_mut() else {
             return false;
@@ -181,7 +180,7 @@ impl Replication {
         self.is_hidden_everywhere && matches!(self.install.as_deref(), Some(Install::Complete(..)))
     }
 
-    /// Replaces the keys with the complete snapshot. All stores are latched, and have counted so many `changes`.
+    /// Replaces the keys with the complete snapshot. All stores must be latched. `changes` is their total change count.
     pub(crate) fn install(&mut self, cx: &mut Context<'_>, changes: u64) {
         let Some(Install::Complete(position, mut incoming)) =
             self.install.take().map(|install| *install)
@@ -189,7 +188,7 @@ impl Replication {
             unreachable!("the install is due");
         };
         self.note_replacement(cx, &position);
-        // Entries that waited for a failing log belong to the old keys.
+        // Entries that are still pending because the log was failing apply to the old keys, so they are dropped.
         self.pending.clear();
         let (mut keys, mut data_bytes) = (0, 0);
         for id in cx.env.all_shards() {
@@ -224,7 +223,7 @@ impl Replication {
         cx.clients.invalidate_all_caches(cx.env);
     }
 
-    /// Whether the keys that were put in place are to be written now. They then count as being written.
+    /// Whether the caller must now save the installed keys to disk. If so, the state advances to `Install::Writing`.
     pub(crate) fn poll_installed(&mut self, cx: &mut Context<'_>) -> bool {
         if let Some(install) = self.install.as_deref_mut()
             && let Install::InPlace(position) = install

@@ -25,9 +25,9 @@ pub(super) struct Links {
     /// Replicas are numbered in the order in which they connect.
     next_replica: u64,
     by_slot: BTreeMap<Slot, Link>,
-    /// Connections to be made: the sink's number and the address.
+    /// The connections that the host must open, each with its number and address.
     connects: VecDeque<(u64, String)>,
-    /// Distinguishes successive sinks, each of which numbers its connections from 1.
+    /// The generation of the replica's state machine (the sink). Each sink numbers its connections from 1.
     sink: u64,
     /// The last attempt to connect to the primary failed. Only the first of a series is logged.
     pub(super) is_unreachable: bool,
@@ -49,12 +49,12 @@ struct Link {
     is_closing: bool,
 }
 
-/// Who is at the other end.
+/// The kind of peer at the other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Replica(LinkId),
     Primary(LinkId),
-    /// A question to another node.
+    /// A server that is being queried over its client port.
     Question(u64),
     /// A member that is asked for the primary.
     Probe(u64),
@@ -73,23 +73,23 @@ impl Links {
         self.sink << 32 | link.0
     }
 
-    /// Which of the sink's connections this number stands for.
+    /// The current sink's link for this connection number. `None` if the number belongs to an earlier sink.
     fn link_of(&self, number: u64) -> Option<LinkId> {
         ((number & !REDIS_LINK) >> 32 == self.sink).then_some(LinkId(number & u64::from(u32::MAX)))
     }
 }
 
-/// The bit that marks the number of a connection to a Redis. Only the bit for questions is higher.
+/// The bit that marks the number of a connection to a Redis. Of the higher bits, only `QUESTION` may also be set.
 pub(super) const REDIS_LINK: u64 = 1 << 56;
 
-/// Whether the connection with this number must wait for a slow name lookup in place of trying the name's last address. The name may
-/// be gone, and a Redis has no id by which a stranger at that address would be recognized.
+/// Whether connection `number` must wait for a slow DNS lookup instead of using the cached address. That applies to a
+/// Redis: the address may have been reassigned, and Redis has no id by which the wrong server could be detected.
 #[doc(hidden)]
 pub fn needs_fresh_address(number: u64) -> bool {
     (number & !QUESTION) >> 56 == 1
 }
 
-/// The shard whose port for replicas a connection has come to. The port of the clients counts as shard 0's.
+/// The shard whose replication port accepted the connection. The client port counts as shard 0's.
 fn listener_of(env: &Env, peer: &Peer) -> Share {
     let port = peer
         .local_address
@@ -104,7 +104,7 @@ fn listener_of(env: &Env, peer: &Peer) -> Share {
 }
 
 impl Link {
-    /// Fetches what is to be sent next, if nothing waits for that.
+    /// Fetches the next output from the link's state machine, if the output buffer is empty.
     fn refill(&mut self, source: &mut Source, role: &mut Role, mut psync: Option<&mut Psync>) {
         while self.output.is_empty() && self.preamble.is_over() {
             let next = match (self.end, &mut *role) {
@@ -122,14 +122,14 @@ impl Link {
 }
 
 impl Replication {
-    /// Asks for a connection to `address`.
+    /// Asks the host to open a replication connection to `address`.
     pub(super) fn connect(&mut self, link: LinkId, address: String) {
         let kind = if self.follows_redis() { REDIS_LINK } else { 0 };
         let number = kind | self.links.number_of(link);
         self.links.connects.push_back((number, address));
     }
 
-    /// Asks for a connection that is not a sink's.
+    /// Asks the host to open a connection for a query or a probe.
     pub(super) fn ask_to_connect(&mut self, number: u64, address: String) {
         self.links.connects.push_back((number, address));
     }
@@ -155,7 +155,7 @@ impl Replication {
         self.links.connects.pop_front()
     }
 
-    /// A connection that was asked for could not be made.
+    /// Handles the failure to open the outgoing connection `number`.
     pub(crate) fn link_not_connected(&mut self, env: &Env, number: u64, reason: &str) {
         if number & QUESTION != 0 {
             return self.question_failed(env, number, reason);
@@ -179,12 +179,12 @@ impl Replication {
         }
     }
 
-    /// Whether a connection is one of replication.
+    /// Whether `slot` is a replication connection.
     pub(crate) fn is_link(&self, slot: Slot) -> bool {
         self.links.by_slot.contains_key(&slot)
     }
 
-    /// A connection was made, by a replica or to the primary.
+    /// Registers a new connection: from a replica, to the primary, or for a query or a probe.
     pub(crate) fn link_connected(&mut self, env: &mut Env, slot: Slot, peer: &Peer) {
         let now = env.now().monotonic;
         let (mut preamble, mut output) = (Preamble::default(), Bytes::new());
@@ -251,7 +251,7 @@ impl Replication {
         self.links.by_slot.insert(slot, link);
     }
 
-    /// Bytes came over a connection of replication.
+    /// Passes received bytes to the state machine of a replication connection.
     pub(crate) fn link_bytes(&mut self, env: &mut Env, slot: Slot, bytes: &[u8]) {
         let now = env.now().monotonic;
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
@@ -290,7 +290,7 @@ impl Replication {
         }
     }
 
-    /// A connection of replication is gone.
+    /// Closes a replication connection, and notifies its state machine.
     pub(crate) fn link_closed(&mut self, env: &mut Env, slot: Slot) {
         env.sockets().close(slot);
         self.forget_link(env, slot);
@@ -315,7 +315,7 @@ impl Replication {
         }
     }
 
-    /// What is being sent over a connection of replication.
+    /// The unsent output of a replication connection.
     pub(crate) fn link_output(&self, slot: Slot) -> &[u8] {
         self.links
             .by_slot
@@ -333,7 +333,7 @@ impl Replication {
         metrics.stats().count_replication_write(count);
     }
 
-    /// Takes a connection of replication out of the list of those with output; whether it has some.
+    /// Called when a replication connection leaves the host's output queue. Returns whether it can send now.
     pub(crate) fn link_is_due(&mut self, env: &mut Env, slot: Slot) -> bool {
         let Some(link) = self.links.by_slot.get_mut(&slot) else {
             return false;
@@ -351,7 +351,7 @@ impl Replication {
         !link.awaits_writable && !link.output.is_empty()
     }
 
-    /// Puts connections that have something to send into the list of those with output.
+    /// Queues the connections that have output for the host, and resumes reading from the primary if possible.
     pub(crate) fn announce_links(&mut self, env: &mut Env) {
         let wants_stream = self.wants_stream();
         for (&slot, link) in &mut self.links.by_slot {
@@ -372,7 +372,7 @@ impl Replication {
         }
     }
 
-    /// Whether a connection of replication has more to send than went out in this turn.
+    /// Whether a writable replication connection still has output after this turn.
     pub(crate) fn has_link_output(&self) -> bool {
         self.links.by_slot.values().any(|link| {
             let has_more = match link.end {
@@ -396,7 +396,7 @@ impl Replication {
         }
     }
 
-    /// Closes the links to one side as if they had failed: replicas connect again, and continue where they were.
+    /// Closes the links to the replicas or to the primary as if they had failed. The replicas then reconnect and resume.
     pub(crate) fn cut_links(&mut self, env: &mut Env, side: Side) {
         let is_meant = |link: &Link| match side {
             Side::Replicas => matches!(link.end, End::Replica(_)),
@@ -408,7 +408,7 @@ impl Replication {
         }
     }
 
-    /// Closes the finder's connections whose numbers are meant.
+    /// Closes the primary-discovery connections whose numbers match `is_meant`.
     pub(super) fn close_probes(&mut self, env: &mut Env, is_meant: impl Fn(u64) -> bool) {
         let closes =
             |_: &Slot, link: &mut Link| matches!(link.end, End::Probe(number) if is_meant(number));
@@ -417,7 +417,7 @@ impl Replication {
         }
     }
 
-    /// Closes the connection of a question that nobody waits for.
+    /// Closes the connection of a cancelled query.
     pub(super) fn close_question(&mut self, env: &mut Env, number: u64) {
         if let Some(slot) = self.slot_of(End::Question(number)) {
             self.link_closed(env, slot);
@@ -432,7 +432,7 @@ impl Replication {
         }
     }
 
-    /// Closes whatever belongs to a sink that is not needed any more.
+    /// Closes all connections to the old primary, and cancels the pending ones.
     pub(super) fn drop_upstream_links(&mut self, env: &mut Env) {
         let links = &mut self.links;
         links.sink += 1;

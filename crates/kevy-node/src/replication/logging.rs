@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 /// Maps log positions that are not durable yet to stream offsets.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
-    /// Positions of the log and offsets, both growing.
+    /// Pairs of log position and stream offset, in increasing order.
     waiting: VecDeque<(u64, u64)>,
     /// The last entry that is durable.
     durable: u64,
@@ -47,7 +47,7 @@ impl Marks {
         news
     }
 
-    /// The last entry before `position` of the log, which is not before its durable end.
+    /// The offset of the last entry that ends at or before log `position`, which must not precede the durable end of the log.
     fn offset_at(&self, position: u64) -> u64 {
         let count = self.waiting.partition_point(|(end, _)| *end <= position);
         count
@@ -61,9 +61,8 @@ impl Marks {
         self.durable = durable;
     }
 
-    /// Notes that a position was logged up to `end`: entry `offset`, or unknown. Earlier data
-    /// counts as durable only with it, because a snapshot without a position is useless after a
-    /// crash.
+    /// Records that a replication position was logged, ending at `end`. `offset` is `None` if the position is unknown. Earlier data counts
+    /// as durable only together with a position, because a snapshot without one is useless after a crash.
     fn note_position(&mut self, end: u64, offset: Option<u64>) {
         self.is_void = offset.is_none();
         match offset {
@@ -74,7 +73,8 @@ impl Marks {
 }
 
 impl Replication {
-    /// Puts what the log has appended into the stream. Other shards append too, so this comes first whenever the log is locked.
+    /// Moves newly logged entries into the replication stream. Other shards also append, so this must be called first
+    /// whenever the log is locked.
     pub(crate) fn stream_appended(&mut self, log: &mut Log) {
         self.note_logged(log);
         while let Some(Appended { entry, end }) = log.poll_appended() {
@@ -104,7 +104,7 @@ impl Replication {
         let awaits_replicas = cx.env.settings().replication.min_replicas_to_write > 0;
         let is_paced =
             self.source.has_links() && !(self.is_replica() || awaits_replicas || has_waits);
-        // Replicas get nothing that a restart could take from the primary.
+        // Replicas are sent nothing that the primary could lose in a restart.
         let safe = (self.marks.offset_at(log.safe()), log.safe());
         // Entries that pacing holds back must still fit in the in-memory part of a small backlog.
         let most_bytes = if is_paced {
@@ -140,13 +140,13 @@ impl Replication {
         let position = known.unwrap_or_else(Position::doubtful);
 
         log.append_position(env, &position);
-        // Sync now, because the data cannot be resumed from without its position.
+        // Sync now, because a partial resync after a crash needs the position.
         log.request_sync();
         let end = log.end();
         self.marks.note_position(end, offset);
     }
 
-    /// The log has no position until the state is consistent again.
+    /// Marks the replication position as unknown in the log, until the data is consistent again.
     pub(super) fn log_unknown_position(&mut self, cx: &mut Context<'_>) {
         if !self.is_position_unknown {
             self.log_position(cx.env, cx.log);
@@ -173,7 +173,7 @@ impl Replication {
         }
     }
 
-    /// Restarts the marks for a replaced state, which is durable at `offset`.
+    /// Resets the map of log positions to offsets after the data was replaced. The new data is durable at `offset`.
     pub(super) fn restart_marks(&mut self, offset: u64) {
         self.marks.restart(offset);
     }

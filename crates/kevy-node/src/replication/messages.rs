@@ -1,4 +1,4 @@
-//! The steps of replication that go through the shard's queue of messages, so that each is taken after all that came before it.
+//! Replication steps that pass through the shard's message queue, so that each runs after all earlier messages.
 //!
 //! Shard 0 sends them to itself, except for the lease, which goes to all shards. The unused variants are kept for
 //! programs written against earlier releases.
@@ -12,7 +12,7 @@ use kevy_proto::replication::{Epoch, HistoryId, Position};
 use kevy_proto::time::Instant;
 use kevy_replicate::{Contained, PartNotice, TransactionKey};
 
-/// What replication reports of a step.
+/// The report that a replication step has completed.
 #[derive(Clone, Debug)]
 pub enum NodeMessage {
     /// Unused.
@@ -35,11 +35,11 @@ pub enum NodeMessage {
     Hidden,
     /// Everything logged before `Settle` is durable.
     Settled,
-    /// The node writes nothing, and all that it wrote is in the log.
+    /// The node has stopped writing, and all its writes are in the log.
     Quiesced,
-    /// The replica that is to lead has everything.
+    /// The target of the failover has all entries.
     HandedOver,
-    /// The node takes no more from the primary, and has applied what it took.
+    /// The node has stopped reading from the primary, and has applied all received entries.
     Stopped,
     /// The node has begun to lead or to follow.
     Begun,
@@ -65,11 +65,11 @@ pub enum ShardMessage {
     Show,
     /// Unused.
     WhereAreYou,
-    /// Refuse writes; answer when none is under way.
+    /// Refuse new writes, and answer `Quiesced` once the running ones are logged.
     Fence(Fence),
-    /// Let writes go on.
+    /// Accept writes again.
     Unfence,
-    /// Answer when the replica whose clients connect to this port has everything.
+    /// Answer `HandedOver` once the replica with this client port has all entries.
     HandOver(u16),
     /// Follow this node.
     Follow {
@@ -77,16 +77,16 @@ pub enum ShardMessage {
         upstream: Upstream,
         /// Whether a full sync must replace the local keys.
         anew: bool,
-        /// The lowest epoch that is followed.
+        /// Primaries of a lower epoch are rejected.
         floor: Epoch,
     },
     /// Freeze the state until this node leads, or follows a primary of this epoch or a later one.
     Seal(Epoch),
-    /// This node was elected in this epoch: take what another member has beyond it.
+    /// Fetch missing entries from another member, after this node has won an election.
     CatchUp {
         /// The member to catch up from.
         upstream: Upstream,
-        /// The epoch.
+        /// The epoch of that election.
         epoch: Epoch,
     },
     /// Until when writes may be acknowledged.
@@ -96,15 +96,15 @@ pub enum ShardMessage {
         /// This node is not primary any more.
         for_good: bool,
     },
-    /// Take no more from the primary; answer when what was taken is applied.
+    /// Stop reading from the primary, and answer `Stopped` once all received entries are applied.
     StopFollowing,
-    /// Go on following.
+    /// Resume following the same primary.
     Resume,
-    /// Begin to write.
+    /// Become a primary.
     Lead {
-        /// The id of the new branch.
+        /// The id of the new history branch.
         branch: HistoryId,
-        /// The epoch it is written in.
+        /// The election epoch of the new branch.
         epoch: Epoch,
         /// Unused: always `None`.
         opening: Option<Commit>,

@@ -1,4 +1,4 @@
-//! The node's part in replication, on shard 0: the machines of `kevy-replicate` joined to the log, the stores and the connections.
+//! Runs replication on shard 0: connects the state machines of `kevy-replicate` to the log, the stores and the sockets.
 //!
 //! ```text
 //! primary   commits -> log entry -+-> journal                  links: sockets <-> Source / Sink
@@ -6,8 +6,8 @@
 //! replica   links -> Sink -> apply -> stores, journal, Source  role: what the other shards know of all this
 //! ```
 //!
-//! On a primary every entry of the log is an entry of the stream, in the same order. On a replica every entry of the stream is
-//! carried out and logged as one entry, so that the log counts what is applied; a [`Position`] in the log says from where.
+//! On a primary every log entry is a stream entry, in the same order. A replica applies each stream entry and logs it
+//! as one entry. So its offset can be recovered by counting entries from the last [`Position`] in the log.
 
 mod apply;
 mod asking;
@@ -95,23 +95,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use target::Target;
 
-/// A replica acknowledges every second. One that is silent for so long no longer holds back a staged rename; the others still do.
+/// A large `RENAME` is logged in chunks at the pace of the slowest replica. Replicas acknowledge every second, and one
+/// that is silent for this long is ignored.
 const REPLICA_SILENCE: Duration = Duration::from_secs(5);
 
-/// The node's part in replication.
+/// The replication state of the node.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 #[derive(Debug)]
 pub(crate) struct Replication {
     shared: Arc<SharedStreams>,
     source: Source,
     role: Role,
-    /// Set while the node follows a Redis or a Valkey: as a replica whose sink is stopped, or as the primary of its group.
+    /// Set while the node follows a Redis or a Valkey, either as a replica or as the elected primary of its group.
     redis: Option<Box<Redis>>,
     /// A snapshot that is arriving from the Redis.
     spool: spool::Spool,
     links: Links,
     disk: backlog::DiskBacklog,
-    /// Whether some replica cannot apply derived effects, as last told to the stores.
+    /// Whether some replica needs the results of commands such as `COPY` instead of the commands, as last reported to the stores.
     needs_values: bool,
     /// The stream offsets of the log positions that are not durable yet.
     marks: Marks,
@@ -120,9 +121,9 @@ pub(crate) struct Replication {
     full_sync: Option<Box<FullSync>>,
     /// A snapshot on its way from the primary.
     install: Option<Box<Install>>,
-    /// The job that sets the old copy aside.
+    /// The job that moves the old data files to a separate directory after a full sync.
     aside: Option<Box<kevy_log::AsideJob>>,
-    /// Entries that wait for the stores, or for the disk.
+    /// Received entries that cannot be applied yet, because the stores are busy or the disk fails.
     pending: VecDeque<Incoming>,
     budget: apply::Budget,
     /// Whether reads are served. They are not while the keys may be inconsistent.
@@ -131,8 +132,7 @@ pub(crate) struct Replication {
     is_partially_synced: bool,
     /// The keys match no replication position until a full sync: the log marked it unknown, or an entry could not be applied.
     is_diverged: bool,
-    /// The node has started with a copy that was repaired or set aside, and has not caught up
-    /// since.
+    /// The node started after its data files were repaired or moved away, and has not caught up since.
     is_incomplete: bool,
     /// The node serves no reads, and a crash rolls back to the checkpoint.
     is_hidden_everywhere: bool,
@@ -141,7 +141,7 @@ pub(crate) struct Replication {
     image: Option<kevy_log::ShardImage>,
     /// When the entries that could not be applied are tried again.
     apply_at: Option<Instant>,
-    /// What was logged last about the position is that it is unknown.
+    /// The last position record in the log marks the position as unknown.
     is_position_unknown: bool,
     /// The node waits until the log is durable up to here.
     settling_at: Option<u64>,
@@ -151,15 +151,15 @@ pub(crate) struct Replication {
     hold: Option<holding::Hold>,
     /// The replica that must catch up before it takes over.
     hands_over_to: Option<Target>,
-    /// No more is taken from the primary; what was taken is being applied.
+    /// The node has stopped reading from the primary, and is applying the remaining entries.
     is_stopping: bool,
-    /// What other servers are asked: at most one question on each subject.
+    /// The pending queries to other servers, at most one per subject.
     questions: Vec<Question>,
     /// Something was logged for the stream in this turn.
     has_marked: bool,
-    /// What is published, between a primary and its replicas.
+    /// The state of relaying pub/sub messages from a primary to its replicas.
     relaying: Relaying,
-    /// How replicas outside of a cluster find its primary.
+    /// The state with which non-member replicas find a group's primary.
     discovery: Discovery,
     events: Vec<Event>,
 }
@@ -170,11 +170,11 @@ pub(crate) struct SharedStreams {
     role: role::SharedRole,
     pub(crate) redis: SharedRedis,
     pub(crate) discards: SharedDiscards,
-    /// The server that was identified last, if it streams over the port of its clients.
+    /// The last identified upstream, if it replicates over its client port.
     client_port: Mutex<Option<Upstream>>,
 }
 
-/// What replication borrows of the layers below it, and what it is told of the election.
+/// The lower-layer state that replication borrows for a call, and the election's catch-up progress.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
@@ -186,7 +186,7 @@ pub(crate) struct Context<'a> {
     pub(crate) catch_up: CatchUp,
 }
 
-/// How far an elected member has come with fetching from its voters.
+/// An election winner's progress in fetching missing entries from its voters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchUp {
     /// The member has everything that it began to fetch since its election.
@@ -202,13 +202,13 @@ enum Role {
     Replica(Box<Following>),
 }
 
-/// A replica's side.
+/// The state of a replica.
 #[derive(Debug)]
 struct Following {
     sink: Sink,
-    /// Whom it follows; nobody while none is elected.
+    /// The primary. `None` while no primary is elected.
     upstream: Option<Upstream>,
-    /// The port of `upstream` is that of its clients.
+    /// The port in `upstream` is the primary's client port.
     is_client_port: bool,
 }
 
@@ -298,7 +298,7 @@ impl Replication {
         match &self.role {
             Role::Primary => Some(applied()),
             Role::Replica(_) if self.is_hidden_everywhere || self.is_diverged => None,
-            // A copy that is to be replaced keeps its position until it is.
+            // Data that awaits a full sync keeps its position until it is actually replaced.
             Role::Replica(following) => following.sink.position().cloned().or_else(|| {
                 Some(if self.source.history().is_unknown() {
                     Position::empty()
@@ -309,7 +309,7 @@ impl Replication {
         }
     }
 
-    /// Whom this node follows.
+    /// The primary that this node follows.
     pub(crate) fn upstream(&self) -> Option<&Upstream> {
         match &self.role {
             Role::Primary => None,
@@ -321,7 +321,7 @@ impl Replication {
         self.source.history()
     }
 
-    /// The last entry of the stream.
+    /// The offset of the last entry in the stream.
     pub(crate) fn last_offset(&self) -> u64 {
         self.source.last_offset()
     }
@@ -331,7 +331,7 @@ impl Replication {
         self.source.acknowledged_offset(replicas, durably)
     }
 
-    /// How far this node is: the epoch of its last entry, and how many there are.
+    /// The election epoch and the offset of this node's last entry.
     pub(crate) fn shard_position(&self) -> ShardPosition {
         let offset = self.source.last_offset();
         let branch = self.source.history().branch_of_entry(offset);
@@ -342,20 +342,20 @@ impl Replication {
         }
     }
 
-    /// Whether the keys are being walked over for a replica, or are being replaced.
+    /// Whether a snapshot is being sent to a replica or received from the primary.
     pub(crate) fn uses_snapshot(&self) -> bool {
         self.full_sync.is_some() || self.install.is_some()
     }
 
-    /// Takes over what can be set while the node runs.
+    /// Applies the settings that `CONFIG SET` can change.
     pub(crate) fn apply_settings(&mut self, env: &Env) {
         if self.keeps_backlog() {
             self.source.set_backlog_bytes(backlog::tail_bytes(env));
         }
     }
 
-    /// Hands the time and the progress of the log to the machines. Called once per turn.
-    /// `has_waits`: a client is in `WAIT`.
+    /// Passes the time and the log's progress to the replication state machines. Called once per turn. `has_waits`
+    /// means that a client is in `WAIT`.
     pub(crate) fn handle_time(&mut self, cx: &mut Context<'_>, has_waits: bool) {
         let now = cx.env.now().monotonic;
         if self.source.deadline().is_some_and(|at| at <= now) {
@@ -377,7 +377,7 @@ impl Replication {
         self.advance_node(cx);
     }
 
-    /// Answers the waiters whose conditions were met in this turn.
+    /// Completes the role-change steps whose conditions are now met, and ends a change that has timed out.
     pub(crate) fn finish_waits(&mut self, env: &mut Env) {
         self.tell_handed_over(env);
         self.tell_stopped();

@@ -18,12 +18,12 @@ pub(super) struct Node {
     pub(super) visibility: Visibility,
     /// The epoch in which to start leading as soon as the node serves reads again.
     pub(super) leads_when_readable: Option<Epoch>,
-    /// What the node is about to become.
+    /// The running role change.
     pub(super) change: Option<Change>,
 }
 
 impl Node {
-    /// The node follows another primary, or none. If `anew`, its keys are to be replaced.
+    /// Resets the sync state when the node changes or leaves its primary. With `anew`, a full sync must replace the keys.
     pub(super) fn restart(&mut self, anew: bool) {
         (self.is_syncing, self.leads_when_readable) = (false, None);
         if anew {
@@ -74,7 +74,7 @@ impl Replication {
         self.tell_election(Notice::PositionDue);
     }
 
-    /// Takes a step. All commits are in the log.
+    /// Runs a replication step. All commits must be in the log.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the election's messages, and the retired ones"

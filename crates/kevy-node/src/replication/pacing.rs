@@ -1,4 +1,4 @@
-//! When a primary sends entries that no client waits for. Each send costs every replica a write to its log and an acknowledgement.
+//! Batches the sending of entries that no client waits for, because each send costs every replica a log write and an acknowledgement.
 
 use kevy_proto::pacing::Pacer;
 use kevy_proto::time::Instant;
@@ -6,19 +6,19 @@ use kevy_proto::time::Instant;
 /// Unsent entries of this total size are sent without waiting for the interval.
 pub(super) const SEND_BYTES: u64 = 256 * 1024;
 
-/// How far the stream may be sent.
+/// Decides up to which offset the stream may be sent.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
     pacer: Pacer,
-    /// The last entry that was released, and the position of the log then.
+    /// The offset and log position of the last entry that was released for sending.
     released: (u64, u64),
     /// Until when new entries are held back.
     rests_until: Option<Instant>,
 }
 
 impl Pacing {
-    /// The log is safe up to `position`, which covers the entries up to `offset`. Returns the last entry that may be sent.
-    /// Less than `most_bytes` are held back.
+    /// Returns the last offset that may be sent now. The entries up to `offset`, which end at log `position`, are
+    /// safely logged. Fewer than `most_bytes` of them are held back.
     pub(super) fn release(
         &mut self,
         (offset, position): (u64, u64),

@@ -1,5 +1,5 @@
-//! `PUBLISH` from a primary to its replicas. A message names the offset of the writes before it, and a replica delivers it once it
-//! shows that offset.
+//! Relays `PUBLISH` from a primary to its replicas. Each message carries the offset of the preceding writes, and a
+//! replica delivers it once those writes are readable.
 
 use super::{Context, Replication, Role};
 use crate::base::Mutation;
@@ -10,13 +10,13 @@ use kevy_proto::time::Instant;
 use kevy_replicate::PUBLICATION_BYTES;
 use std::time::Duration;
 
-/// How often dropped publications are logged at most.
+/// The minimum interval between warnings about dropped messages.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the node keeps for publications.
+/// Rate-limits the warnings about dropped pub/sub messages.
 #[derive(Debug, Default)]
 pub(super) struct Relaying {
-    /// Messages that were dropped and are not logged yet.
+    /// The number of messages dropped since the last warning.
     dropped: usize,
     next_warning: Instant,
 }
@@ -65,8 +65,7 @@ impl Replication {
                 shown_branch == branch && wanted.is_none_or(|wanted| offset >= *wanted)
             })
         };
-        // While a mailbox is full the messages stay in the sink, which has a limit. A later turn
-        // goes on.
+        // While a shard's delivery queue is full, the messages stay in the sink's bounded buffer until a later turn.
         while !cx.stores.backpressure().is_on()
             && let Some(publications) = following.sink.poll_publications(is_shown)
         {

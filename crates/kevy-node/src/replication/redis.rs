@@ -1,10 +1,11 @@
-//! Following a Redis or a Valkey. Shard 0 has the one link, and `exec/upstream` applies what comes over it to all stores.
+//! Replicates from a Redis or a Valkey. Shard 0 owns the connection, and `exec/upstream` applies the received commands to all stores.
 //!
-//! The node is a replica whose sink is stopped. It logs what is applied as a primary logs its clients' writes, in a history
-//! of their own that begins with each snapshot. A snapshot is loaded once all of it is in the `spool`, and while nothing is shown, so a
-//! restart rolls it back (`visibility`).
+//! The node is a replica whose kevy-protocol sink is stopped. It logs the applied commands as a primary logs client
+//! writes, in a new history for each snapshot. A snapshot is loaded only once it is completely in the `spool` and reads
+//! have stopped, so a restart can roll it back (`visibility`).
 //!
-//! An elected primary stays one: what it applies are its writes, which its group replicates. It only refuses those of clients.
+//! An elected primary stays primary. The applied commands count as its own writes and are replicated to its group, but
+//! client writes are refused.
 
 mod fields;
 mod group;
@@ -35,7 +36,7 @@ use std::time::Duration;
 /// A step in following a Redis, taken after all queued messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RedisStep {
-    /// Follow the server that the shared state names. If `anew`, what is here is to be replaced.
+    /// Follow the server in `SharedRedis::target`. With `anew`, a full sync must replace the local data.
     Follow { anew: bool },
     /// The Redis's snapshot is loaded, and begins the history with this id.
     Loaded(HistoryId),
@@ -53,7 +54,7 @@ pub(crate) struct SharedRedis {
     report: Mutex<Option<RedisReport>>,
 }
 
-/// What `INFO` tells of the link.
+/// The status of the link to the Redis, for `INFO`.
 #[derive(Clone, Debug)]
 pub(crate) struct RedisReport {
     pub(crate) status: Status,
@@ -78,14 +79,14 @@ pub(super) struct Redis {
     psync: Option<Box<Psync>>,
     loaded_keys: u64,
     ambiguous_commands: u64,
-    /// The applied units that are not logged yet, each with the Redis offset after it.
+    /// The applied groups of commands that are not logged yet, each with the Redis offset after it.
     unlogged: VecDeque<(Option<u64>, Dependencies)>,
-    /// The shard has put off a part of a request. A cut-over waits for it.
+    /// The shard has deferred part of a received command. A promotion waits for it.
     has_deferred_work: bool,
     field_lookup: Option<fields::Lookup>,
-    /// How far an elected primary is with its last snapshot.
+    /// On an elected primary: the progress of loading the last snapshot.
     load: Load,
-    /// The node had been cut over from this Redis before it restarted, and is about to lead again.
+    /// The node was promoted from a replica of this Redis before it restarted, and is about to become primary again.
     is_cut_over: bool,
 }
 
@@ -94,7 +95,7 @@ enum Load {
     /// The keys are consistent: either a state of the Redis, or those from before the link.
     Whole,
     Partial,
-    /// All is applied, and the stream goes on once the group has it.
+    /// The snapshot is applied. The Redis stream resumes once the group has replicated it.
     Replicating,
 }
 
@@ -136,7 +137,7 @@ impl Redis {
     }
 }
 
-/// The server that an `upstream` setting names by the port of its clients.
+/// Parses an `upstream` setting of the form `redis://host:port`, which names a client port.
 pub(super) fn by_client_port(setting: &str) -> Option<Upstream> {
     Upstream::parse(setting.strip_prefix(CLIENT_PORT_SCHEME)?)
 }
@@ -176,7 +177,7 @@ impl Replication {
         Some(&self.redis.as_ref()?.upstream)
     }
 
-    /// Whether the link to this server is at work, so that `REPLICAOF` has nothing to do.
+    /// Whether this node already follows this Redis and the link has not halted, so that `REPLICAOF` has nothing to do.
     pub(super) fn follows_redis_at(&self, host: &str, port: u16) -> bool {
         let is_it = |upstream: &Upstream| upstream.host == host && upstream.port_base == port;
         self.psync().is_some_and(|psync| !psync.is_halted())
@@ -195,7 +196,8 @@ impl Replication {
         })
     }
 
-    /// Why an elected primary may not begin to follow a Redis. A group sets nothing aside, so it must have nothing to lose.
+    /// Why an elected primary may not start to follow a Redis. A group does not preserve the data that the sync
+    /// replaces, so it must be empty.
     pub(crate) fn refusal_to_follow(&self, cx: &mut Context<'_>) -> Option<&'static str> {
         if !cx.env.elects() || self.is_replica() || self.follows_redis() {
             return None;
@@ -214,7 +216,7 @@ impl Replication {
         Some(format!("{}{}", scheme.unwrap_or(""), self.upstream()?))
     }
 
-    /// At the start: follows whatever serves clients at `upstream`. If that is a kevy, the position is kept for it.
+    /// At startup: follows the Redis or kevy whose client port is `upstream`. The replication position is kept in case it is a kevy.
     pub(super) fn start_by_client_port(&mut self, env: &mut Env, upstream: Upstream) {
         let usual = upstream.port_base.checked_add(OFFSET_FROM_PORT);
         let usual = usual.map(|port_base| Upstream {
@@ -233,7 +235,7 @@ impl Replication {
         }
     }
 
-    /// Resumes leading after a restart whose configuration still names the server that this node was cut over from.
+    /// Becomes primary again after a restart, when the configuration still names the Redis that this node followed before its promotion.
     fn lead_again(&mut self, env: &Env) {
         self.hold_for_promotion(env);
         if let Some(redis) = &mut self.redis
@@ -249,7 +251,7 @@ impl Replication {
         }
     }
 
-    /// The id of the branch that this node begins now, if that is a cut-over.
+    /// The history id for a promotion, if the node has been following a Redis.
     pub(super) fn cut_over_branch(&self, env: &Env, random: u64) -> Option<HistoryId> {
         let followed = self.redis_upstream()?;
         let configured = env
@@ -264,7 +266,7 @@ impl Replication {
         ))
     }
 
-    /// On an elected primary: all that the Redis has sent is applied.
+    /// On an elected primary: stops following the Redis, once all its commands are applied.
     pub(super) fn cut_group_over(&mut self) {
         self.begin_last_step();
         self.events.push(Event::Redis(RedisStep::Leave));
@@ -280,7 +282,7 @@ impl Replication {
         self.events.push(Event::Redis(RedisStep::Follow { anew }));
     }
 
-    /// Takes a queued step of the link. All commits are in the log.
+    /// Runs a queued step of the Redis link. All commits must be in the log.
     pub(crate) fn take_redis_step(&mut self, cx: &mut Context<'_>, step: RedisStep) {
         match step {
             RedisStep::Follow { anew } => self.follow_redis(cx, anew),
@@ -302,7 +304,7 @@ impl Replication {
             self.abandon_full_sync();
             self.restart_discovery(cx.env, None);
         }
-        // Another Redis may continue the stream of the last one.
+        // The state machine is kept, because the new Redis may accept a partial resync of the previous one's stream.
         if let Some(psync) = self.psync_mut() {
             psync.restart(anew, cx.env.now().monotonic);
         }
@@ -335,10 +337,10 @@ impl Replication {
         }
     }
 
-    /// Makes this shard a replica that no kevy follows, and that follows none.
+    /// Makes this node a replica, and stops kevy's own replication protocol in both directions.
     fn stop_streams(&mut self, env: &mut Env, upstream: &Upstream) {
         self.source.follow(Some(upstream.to_string()));
-        // No replica can ask for entries before the cut-over.
+        // No backlog is needed, since this node can have no replicas until it is promoted.
         self.source.set_backlog_bytes(0);
         if let (Role::Replica(following), Some(_)) = (&mut self.role, &self.redis) {
             following.upstream = Some(upstream.clone());
@@ -368,7 +370,7 @@ impl Replication {
         self.node.end_sync();
     }
 
-    /// Ends the link, if there is one: this shard is about to lead, or to follow a kevy.
+    /// Ends the link to the Redis, if any, because this node is about to become primary or to follow a kevy.
     pub(super) fn leave_redis(&mut self, env: &mut Env) {
         let Some(redis) = self.redis.take() else {
             return;
@@ -393,7 +395,7 @@ impl Replication {
         }
     }
 
-    /// A connection to the primary was made. False if it is not wanted.
+    /// Starts the handshake on a new connection to the Redis. Returns false if the connection is not expected.
     pub(super) fn redis_connected(&mut self, env: &Env, link: LinkId) -> bool {
         let credentials = env.settings().replication.credentials.clone();
         let Some(psync) = self.psync_mut().filter(|psync| psync.awaits(link)) else {
@@ -404,7 +406,7 @@ impl Replication {
         true
     }
 
-    /// This shard's view of the link. Shard 0 also shares what a [`SinkStatus`] has no field for.
+    /// The status of the Redis link. Also publishes, to all shards, the details that [`SinkStatus`] has no fields for.
     pub(super) fn redis_status(&self, env: &Env) -> Option<SinkStatus> {
         let redis = self.redis.as_ref()?;
         let status = redis

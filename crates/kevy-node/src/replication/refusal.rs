@@ -14,7 +14,7 @@ pub(crate) const LOADING: ErrorReply =
     ErrorReply::text("LOADING Redis is loading the dataset in memory");
 
 impl SharedStreams {
-    /// Why reads, or writes, are refused now, if they are.
+    /// The error for a read, or with `writes` for a write, if the node's role forbids it now.
     #[inline]
     pub(crate) fn refusal(&self, env: &Env, writes: bool, lease: Lease) -> Option<ErrorReply> {
         let role = self.role();
@@ -58,7 +58,7 @@ impl SharedStreams {
     }
 }
 
-/// `replica_max_staleness_ms` of a primary that hears no majority: another one may have been elected.
+/// Refuses reads on a primary whose lease ended more than `replica_max_staleness_ms` ago, since another primary may have been elected.
 fn stale_primary_error(env: &Env, lease: Lease) -> Option<ErrorReply> {
     let most = env.settings().replication.replica_max_staleness_ms;
     let Lease::Until(end) = lease else {

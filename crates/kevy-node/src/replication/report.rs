@@ -1,4 +1,4 @@
-//! What `INFO replication`, `ROLE` and the clients' errors tell of the node.
+//! The replication status for `INFO replication`, `ROLE` and error replies.
 
 use super::config::sink_config;
 use super::redis::by_client_port;
@@ -10,22 +10,22 @@ use kevy_proto::rng::Rng;
 use kevy_replicate::{ReplicaStatus, Sink, SinkStatus};
 use std::time::Duration;
 
-/// What shard 0 knows of replication. The other shards report the default.
+/// The replication status on shard 0. The other shards report the default.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationReport {
     /// The node's role.
     pub standing: ReportedRole,
-    /// The last entry of its stream, or the last that is applied.
+    /// The offset of the last entry that a primary has written, or that a replica has applied.
     pub offset: u64,
     /// The id of the history branch that the node writes or follows.
     pub branch: Option<HistoryId>,
     /// The previous branch, and the offset at which it ended.
     pub earlier_branch: Option<(HistoryId, u64)>,
-    /// Its replicas.
+    /// The node's replicas.
     pub replicas: Vec<ReplicaStatus>,
-    /// Replicas that are fresh enough to count.
+    /// The number of replicas within `min_replicas_max_lag_ms`.
     pub good_replicas: usize,
-    /// The first entry that is kept, and how many bytes are in memory.
+    /// The first offset in the backlog, and the number of backlog bytes in memory.
     pub backlog: (u64, usize),
     /// Further fields of `INFO`: about the backlog, and about the election if there is one.
     pub election: Vec<(&'static str, String)>,
@@ -53,7 +53,7 @@ pub enum ReportedRole {
 }
 
 impl ReportedRole {
-    /// The node that is followed: where its clients connect, or its port for replicas as long as nothing else is known.
+    /// The primary's host and client port, or its replication port while the client port is unknown.
     pub fn primary(&self) -> Option<(String, u16)> {
         match self {
             Self::Alone | Self::Primary => None,
@@ -67,7 +67,7 @@ impl ReportedRole {
 }
 
 impl Replication {
-    /// What the node knows of replication.
+    /// Builds the replication status. `election` holds further `INFO` fields.
     pub(crate) fn report(
         &self,
         env: &Env,

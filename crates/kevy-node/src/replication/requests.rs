@@ -16,35 +16,35 @@ use std::time::Duration;
 /// How long another node may take to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node is to become.
+/// A requested role change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleRequest {
-    /// A replica of the node whose clients connect there.
+    /// Become a replica of this server (`REPLICAOF host port`).
     Follow {
-        /// Its name or address.
+        /// The primary's host name or address.
         host: String,
-        /// The port of its clients.
+        /// The primary's client port.
         port: u16,
     },
-    /// A primary.
+    /// Become a primary (`REPLICAOF NO ONE`).
     Lead,
-    /// A replica of one of its replicas, which becomes a primary with everything that is here.
+    /// Swap roles with a replica, once it has all entries (`FAILOVER`).
     FailOver {
         /// The replica's name or address.
         host: String,
-        /// The port of its clients.
+        /// The replica's client port.
         port: u16,
         /// The timeout of the whole failover.
         timeout: Duration,
     },
-    /// Give a `FailOver` under way up.
+    /// Abort a running failover (`FAILOVER ABORT`).
     Abort,
-    /// A change that the election or the finder has decided on. Clients cannot request it.
+    /// A change that the election or primary discovery has decided on. Clients cannot request it.
     Decided,
 }
 
 impl Replication {
-    /// A client wants a node without an election to change its role, or an elected primary to follow a Redis or to stop that.
+    /// Handles `REPLICAOF` or `FAILOVER` on a node without elections. An elected primary uses it only to start or stop following a Redis.
     pub(crate) fn request_role(
         &mut self,
         env: &mut Env,

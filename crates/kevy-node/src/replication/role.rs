@@ -1,4 +1,4 @@
-//! What every shard knows of the node's role. Shard 0 publishes it, and the others read it without a lock.
+//! The node's replication role. Shard 0 publishes it, and the other shards read it without a lock.
 
 use super::{Replication, SharedStreams};
 use crate::base::Env;
@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
-/// The role of a node, as a set of facts.
+/// The role of a node, as bit flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeRole(u16);
 
@@ -24,7 +24,7 @@ pub(super) struct SharedRole {
     upstream: Mutex<Option<String>>,
     /// The shards whose stores had keys outside of database 0 at their last cron.
     with_databases: Mutex<BTreeSet<ShardId>>,
-    /// When a replica last had everything, in nanoseconds of the monotonic clock; 0 if it never had.
+    /// When this replica was last up to date, in nanoseconds of the monotonic clock; 0 if it never was.
     current_at: CachePadded<AtomicU64>,
 }
 
@@ -39,7 +39,7 @@ impl NodeRole {
     const IS_HALTED: u16 = 1 << 7;
     const WAS_NEVER_CURRENT: u16 = 1 << 8;
 
-    /// Whether the node takes part in replication, and does not stand alone.
+    /// Whether the node is a primary or a replica, rather than standalone.
     #[inline]
     pub(crate) fn streams(self) -> bool {
         self.0 & Self::STREAMS != 0
@@ -56,7 +56,7 @@ impl NodeRole {
         self.0 & Self::FOLLOWS_REDIS != 0
     }
 
-    /// Whether the node writes nothing by itself: it follows a primary, or is about to.
+    /// Whether the node originates no writes, because it follows a primary or is about to.
     #[inline]
     pub(crate) fn writes_nothing(self) -> bool {
         self.0 & (Self::IS_REPLICA | Self::FOLLOWS_REDIS | Self::IS_FENCED) != 0
@@ -68,8 +68,7 @@ impl NodeRole {
         self.0 & Self::IS_HIDDEN != 0
     }
 
-    /// Whether the node has started with a copy that was repaired or set aside, and has not caught
-    /// up since.
+    /// Whether the node started after its data files were repaired or moved away, and has not caught up since.
     pub(super) fn is_incomplete(self) -> bool {
         self.0 & Self::IS_INCOMPLETE != 0
     }
@@ -84,7 +83,7 @@ impl NodeRole {
         self.0 & Self::IS_HALTED != 0
     }
 
-    /// Whether the node is a replica that has not had everything since its start.
+    /// Whether the node is a replica that has not caught up since it started.
     pub(crate) fn was_never_current(self) -> bool {
         self.0 & Self::WAS_NEVER_CURRENT != 0
     }
@@ -124,12 +123,12 @@ impl SharedStreams {
 }
 
 impl Replication {
-    /// Tells all shards whom this node follows, after a change of role.
+    /// Publishes this node's upstream to all shards, after a role change.
     pub(crate) fn publish_upstream(&self) {
         *self.shared.role.upstream.lock() = self.upstream_setting();
     }
 
-    /// Tells all shards what this node is now.
+    /// Publishes this node's current role to all shards.
     pub(crate) fn publish_role(&mut self, env: &Env) {
         let (now, shared) = (env.now().monotonic, &self.shared.role);
         let staleness = self.following().map(|_| self.staleness(now));

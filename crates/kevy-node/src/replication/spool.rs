@@ -1,4 +1,5 @@
-//! A snapshot from a Redis goes to a file, and is checked on the way. No key is replaced before all of it is here and can be loaded.
+//! Spools a snapshot from a Redis to a file, and validates it as it arrives. No key is replaced until the snapshot is
+//! complete and known to be loadable.
 
 use bytes::{Bytes, BytesMut};
 use kevy_engine::rdb::file::{FileReader, Item, Step};
@@ -7,11 +8,11 @@ use kevy_engine::value::EncodingLimits;
 use kevy_log::{DiskAction, DiskFault, DiskOperation, DiskResult, DiskTask};
 use kevy_replicate::psync::Work;
 
-/// The file in the data directory. One that a crash has left is of no use.
+/// The name of the spool file in the data directory. A file left by a crash is never reused.
 pub const SPOOL_FILE: &str = "kevy.syncing";
-/// How much is written at a time, and how much may wait for that.
+/// No more of the snapshot is accepted while this many bytes wait to be written.
 const PIECE_BYTES: usize = 1 << 20;
-/// For how many turns of loading one read lasts.
+/// Each disk read fetches enough data for this many turns of loading.
 const TURNS_PER_READ: usize = 8;
 /// How much of a name, a key or an error is quoted.
 const QUOTED_BYTES: usize = 128;
@@ -26,7 +27,7 @@ enum Phase {
     Loading(u64),
 }
 
-/// One snapshot at a time.
+/// Buffers one Redis snapshot at a time in a file.
 #[derive(Debug, Default)]
 pub(super) struct Spool {
     phase: Phase,
@@ -43,7 +44,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    /// Takes what the link has handed out.
+    /// Validates and buffers the next part of the incoming snapshot.
     ///
     /// # Errors
     /// Why the snapshot cannot be loaded into the given number of databases.
@@ -144,8 +145,7 @@ impl Spool {
         Some(DiskOperation { task, file, action })
     }
 
-    /// # Errors
-    /// The present snapshot is lost.
+    /// Handles a completed disk operation. An error means that the current snapshot is lost.
     pub(super) fn handle_disk(&mut self, result: DiskResult) -> Result<(), String> {
         if self.operation.take() != Some(true) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The role with which a node begins.
+//! Chooses and sets up the node's replication role at startup.
 
 use super::config::new_sink;
 use super::cut_over;
@@ -13,8 +13,8 @@ use kevy_proto::replication::{Epoch, History, HistoryId, Position};
 use std::sync::Arc;
 
 impl Replication {
-    /// The data is loaded, and `recovered` is its replication position. Begins as the settings say;
-    /// `None` on a standalone node. All stores are latched.
+    /// Starts replication in the configured role, with the loaded data at position `recovered`. Returns `None` on a
+    /// standalone node. All stores must be latched.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         shared: Arc<SharedStreams>,
@@ -24,8 +24,8 @@ impl Replication {
         let mut recovered = recovered.filter(|position| !position.history.is_unknown());
         recovered.iter_mut().for_each(Position::forget_idle_runs);
         if cx.env.elects() {
-            // If this member took no part in the epochs of its history, what it wrote standalone is its own data, which
-            // it may bring to a new group.
+            // Drop the position of data that was last written standalone, on top of epochs that this member never took
+            // part in. It counts as the member's own data, which it may bring to a new group.
             let known = stored_ballot(cx).map_or(Epoch(0), |ballot| ballot.epoch);
             recovered.take_if(|position| {
                 position
@@ -80,7 +80,8 @@ impl Replication {
         ))
     }
 
-    /// A standalone server has no stream before its first replica. Its log counts on, so that a replica of its last run can resume.
+    /// Starts as a standalone server, which has no stream until a replica connects. The log keeps counting offsets, so
+    /// that a replica of the previous run can resume.
     fn start_alone(cx: &mut Context<'_>, mut position: Position) {
         // A crash may have lost entries that a replica has, so new entries go on a new history branch. Starting the
         // stream begins yet another.
@@ -107,7 +108,7 @@ impl Replication {
         history.cut(offset);
         let random = cx.env.config().replication.branch;
         let (unelected, epoch) = history.next_unelected(random);
-        // A member with scopes writes for its group, which may go back to elections with this data.
+        // A member with scopes does not mark its writes as standalone, because its group may return to elections with this data.
         let branch = if cx.env.has_scopes() {
             HistoryId(random)
         } else {
@@ -119,15 +120,15 @@ impl Replication {
         primary
     }
 
-    /// Whether the last entry was written on a group's data, outside of that group.
+    /// Whether the last entry was written while this node ran standalone on data from a group.
     pub(crate) fn has_outside_writes(&self) -> bool {
         self.history()
             .branch_of_entry(self.last_offset())
             .is_some_and(|branch| branch.id.is_outside_group())
     }
 
-    /// The history for a group with scopes, if an elected primary wrote the last entry: only its branches begin an epoch, or
-    /// begin or end a link to a Redis.
+    /// Converts the history for a group that switches to scopes. `None` unless an elected primary wrote the last entry.
+    /// Such a primary's branch is the first of its epoch, or marks the start or end of a link to a Redis.
     pub(crate) fn elected_history(&self) -> Option<domain::History> {
         let (history, last) = (self.source.history(), self.shard_position());
         let branches = history.branches();
@@ -168,7 +169,7 @@ impl Replication {
             Some(position) => Some(position),
             None => (cx.stores.are_empty() && !is_doubtful).then(Position::empty),
         };
-        // Keys that a node wrote alone have no position but are a consistent state.
+        // Keys that a standalone node wrote have no replication position, but are consistent.
         let was_alone = position.is_none() && !is_doubtful;
         let is_known = position.is_some() || was_alone;
         let (history, offset) = match &position {
@@ -178,7 +179,7 @@ impl Replication {
         let mut replica = Self::new(cx, shared, history, offset);
         let address = upstream.as_ref().map(Upstream::to_string);
         replica.source.follow(address);
-        // A repaired copy may lack writes that it has acknowledged.
+        // A node whose files were repaired may lack writes that it has acknowledged.
         let ballot = stored_ballot(cx);
         let is_incomplete = ballot.is_some_and(|ballot| ballot.hollow);
         replica.is_incomplete =

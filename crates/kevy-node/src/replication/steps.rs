@@ -15,27 +15,27 @@ use kevy_proto::replication::{Epoch, HistoryId};
 use kevy_replicate::UpstreamFilter;
 
 impl Replication {
-    /// Refuses writes from now on, and says when none is under way.
+    /// Refuses new writes. `Quiesced` is reported once the running ones are logged.
     pub(super) fn fence(&mut self, fence: Fence) {
         self.fence = Some(fence);
         self.events
             .extend([Event::AdmissionChanged, Event::Quiesce]);
     }
 
-    /// All writes are in the log, and none will begin.
+    /// Reports that all writes are in the log, and that no new one will begin.
     pub(crate) fn quiesced(&mut self) {
         self.tell_election(Notice::PositionDue);
         self.tell_node(NodeMessage::Quiesced);
     }
 
-    /// Writes go on.
+    /// Accepts writes again.
     pub(super) fn unfence(&mut self) {
         (self.fence, self.hold) = (None, None);
         self.hands_over_to = None;
         self.events.push(Event::AdmissionChanged);
     }
 
-    /// Says when the replica whose clients connect to `port` has everything.
+    /// Reports `HandedOver` once the replica with client port `port` has all entries.
     pub(super) fn hand_over(&mut self, env: &Env, port: u16) {
         if let Some(Fence::Migration(address)) = &self.fence {
             self.hands_over_to = Some(Target::new(address.clone(), port));
@@ -55,7 +55,7 @@ impl Replication {
         }
     }
 
-    /// Follows `upstream` from now on; if `anew`, what is here is to be replaced.
+    /// Starts to follow `upstream`. With `anew`, a full sync must replace the local data.
     pub(super) fn follow(
         &mut self,
         cx: &mut Context<'_>,
@@ -135,7 +135,7 @@ impl Replication {
         self.events.push(Event::AdmissionChanged);
     }
 
-    /// Takes what another member has beyond this one, which was elected in `epoch`.
+    /// Fetches missing entries from `upstream`, after this member has won the election for `epoch`.
     pub(super) fn catch_up(&mut self, env: &Env, upstream: Upstream, epoch: Epoch) {
         let now = env.now().monotonic;
         tracing::info!("Catching up from {upstream}");
@@ -150,7 +150,7 @@ impl Replication {
         }
     }
 
-    /// Takes no more from the primary.
+    /// Stops reading from the primary.
     pub(super) fn stop_following(&mut self, env: &Env) {
         if let Some(psync) = self.psync_mut() {
             psync.stop(env.now().monotonic);

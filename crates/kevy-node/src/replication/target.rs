@@ -1,4 +1,5 @@
-//! Which replica a static primary waits for in a `FAILOVER`. Replicas on different machines usually share a port.
+//! Identifies the target replica of a `FAILOVER` without elections. The port alone is not enough, since replicas on
+//! different hosts usually use the same one.
 
 use super::change::address;
 use kevy_replicate::ReplicaStatus;
@@ -12,7 +13,7 @@ pub(crate) fn address_of(replica: &ReplicaStatus) -> (String, u16) {
     )
 }
 
-/// The replica that is to lead.
+/// The replica that is to become primary.
 #[derive(Debug)]
 pub(super) struct Target {
     address: String,
@@ -30,8 +31,7 @@ impl Target {
         }
     }
 
-    /// Whether the target has every entry. If its address is not one that `ROLE` prints, all
-    /// replicas with its port must have.
+    /// Whether the target has every entry. If no replica has exactly its address, all replicas with its port must have caught up.
     pub(super) fn has_everything(&mut self, replicas: &[ReplicaStatus]) -> bool {
         if self.ids.is_empty() {
             let is_exact = |replica: &ReplicaStatus| {

@@ -1,4 +1,4 @@
-//! Whom a replica follows.
+//! The address of a replica's primary.
 
 use kevy_proto::ids::ShardId;
 use std::fmt;
@@ -6,9 +6,9 @@ use std::fmt;
 /// Where a primary's shards listen for replicas: shard `i` at `port_base + i`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upstream {
-    /// Its name or address.
+    /// The primary's host name or address.
     pub host: String,
-    /// The port of its shard 0.
+    /// The replication port of the primary's shard 0.
     pub port_base: u16,
 }
 
@@ -27,7 +27,7 @@ impl Upstream {
         })
     }
 
-    /// Where its shard listens.
+    /// The replication address of the primary's `shard`.
     pub fn address_of(&self, shard: ShardId) -> String {
         let port = u32::from(self.port_base) + u32::from(shard.0);
         if self.host.contains(':') {

@@ -60,7 +60,7 @@ impl Visibility {
     }
 }
 
-/// What the node does next.
+/// The next step in replacing a replica's keys.
 enum Action {
     Hide,
     Settle,
@@ -100,7 +100,7 @@ impl Node {
 }
 
 impl Replication {
-    /// Takes the steps that are due.
+    /// Runs the steps that are due to stop reads before a full sync, or to resume them after it.
     pub(crate) fn advance_node(&mut self, cx: &mut Context<'_>) {
         while !(cx.log.is_writing_checkpoint() || self.aside.is_some())
             && let Some(action) = self.node.poll_action(self.is_stopping())
@@ -127,7 +127,7 @@ impl Replication {
         }
     }
 
-    /// An elected member opens its epoch only when no crash can roll back what it has fetched.
+    /// Completes a pending promotion once reads are served again, because only then can no crash roll back the fetched data.
     pub(super) fn lead_if_readable(&mut self, cx: &mut Context<'_>) {
         let serves_reads = self.node.visibility == Visibility::Shown;
         if let Some(epoch) = self.node.leads_when_readable.take_if(|_| serves_reads) {

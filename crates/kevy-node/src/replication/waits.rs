@@ -1,6 +1,6 @@
 //! Commands that wait for replicas: `WAIT`, `WAITAOF`, and on a replica `REPL.WAIT`.
 //!
-//! Shard 0 keeps them, and waits for the stream from where it is when it is asked.
+//! Shard 0 keeps the waiting clients. `WAIT` and `WAITAOF` wait for the stream offset at which they reach shard 0.
 
 use super::{Replication, Role};
 use crate::base::{Caller, Env, Reply};
@@ -14,16 +14,16 @@ use std::fmt;
 /// What a client waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaQuestion {
-    /// So many replicas have applied everything up to now (`WAIT`).
+    /// This many replicas have applied all writes so far (`WAIT`).
     Applied(usize),
     /// Everything up to now is durable (`WAITAOF`).
     Durable {
         /// Whether the local log must be durable.
         here: bool,
-        /// On how many replicas.
+        /// The number of replicas that must have synced the writes.
         replicas: usize,
     },
-    /// This node has applied what a token tells (`REPL.WAIT`).
+    /// This node has applied the stream up to the token's position (`REPL.WAIT`).
     Reached(Token),
 }
 
@@ -31,7 +31,7 @@ pub enum ReplicaQuestion {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FollowerWait {
     replicas: usize,
-    /// For `WAITAOF`: whether the own log counts too.
+    /// For `WAITAOF`: whether the local log must be durable too.
     here: Option<bool>,
     pub(crate) scopes: ScopeSet,
     pub(crate) until: Option<Instant>,
@@ -70,7 +70,7 @@ impl FollowerWait {
 pub struct Token {
     /// The history branch that the primary was writing.
     pub branch: HistoryId,
-    /// The last entry, as the only element.
+    /// The offset of the last entry, as the only element.
     pub offsets: Vec<u64>,
 }
 
@@ -88,7 +88,7 @@ impl Token {
 }
 
 impl fmt::Display for Token {
-    /// The branch, a colon, the offsets with commas between.
+    /// Formats the token as `branch:offset,offset,...`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.branch)?;
         for (at, offset) in self.offsets.iter().enumerate() {
@@ -99,38 +99,38 @@ impl fmt::Display for Token {
     }
 }
 
-/// What is waited for.
+/// The condition that ends a client's wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// So many replicas have applied everything up to an entry.
+    /// Enough replicas have applied all entries up to an offset.
     Applied {
         /// The number of replicas required.
         replicas: usize,
-        /// The entry.
+        /// The stream offset to wait for.
         offset: u64,
     },
-    /// An entry is durable here, if that is wanted, and on so many replicas.
+    /// An entry is durable on enough replicas, and locally if that is required.
     Durable {
         /// Whether the local log must be durable.
         here: bool,
-        /// On how many replicas.
+        /// The number of replicas required.
         replicas: usize,
-        /// The entry.
+        /// The stream offset to wait for.
         offset: u64,
-        /// Where the log ended.
+        /// The end position of the local log when the wait began.
         position: u64,
     },
     /// This replica has applied everything up to an entry of a branch.
     Reached {
-        /// The branch.
+        /// The history branch that the offset refers to.
         branch: HistoryId,
-        /// The entry.
+        /// The stream offset to wait for.
         offset: u64,
     },
 }
 
 impl ReplicaQuestion {
-    /// Turns the question into the current offsets to wait for.
+    /// Turns the request into a condition on the current stream offset and log position.
     pub(crate) fn awaited(
         &self,
         replication: Option<&Replication>,
@@ -220,7 +220,7 @@ pub(crate) struct Progress<'a> {
     pub(crate) replication: Option<&'a Replication>,
     pub(crate) log: Option<&'a Log>,
     pub(crate) stores: &'a Stores,
-    /// Makes the error that says where writes go.
+    /// Builds the error that redirects a client to the primary.
     pub(crate) misdirected: &'a dyn Fn() -> kevy_proto::resp::ErrorReply,
 }
 
@@ -250,7 +250,7 @@ impl Waits {
         });
     }
 
-    /// The stream has begun with the state at `start`, which has every write that is waited for.
+    /// Rebases the waits when a standalone server starts its stream. Offset `start` includes every write that they wait for.
     pub(crate) fn begin_stream(&mut self, start: u64) {
         for wait in &mut self.0 {
             if let Awaited::Applied { offset, .. } | Awaited::Durable { offset, .. } =
@@ -261,7 +261,7 @@ impl Waits {
         }
     }
 
-    /// Ends a wait before its time. Returns its reply.
+    /// Ends a wait early, and returns its reply.
     pub(crate) fn stop(&mut self, caller: Caller, progress: Progress<'_>) -> Option<Reply> {
         let at = self.0.iter().position(|wait| wait.caller == caller)?;
         Some(self.0.swap_remove(at).reply(progress))
@@ -312,7 +312,7 @@ impl ReplicaWait {
 }
 
 impl Replication {
-    /// Whether an entry of a branch is applied here; nothing if that branch is not known here.
+    /// Whether entry `offset` of `branch` is applied and readable. `None` if it is not in this node's history.
     fn has_reached(&self, branch: HistoryId, offset: u64) -> Option<bool> {
         let position = match &self.role {
             Role::Primary => self.position(),
@@ -320,7 +320,7 @@ impl Replication {
         }?;
         let branches = position.history.branches();
         let at = branches.iter().position(|known| known.id == branch)?;
-        // Entries beyond the point where the branch was left are lost.
+        // Entries after the point where the next branch forked off were lost in a failover.
         let end = branches.get(at + 1).map_or(u64::MAX, |next| next.start);
         (offset <= end).then_some(position.offset >= offset && self.serves_reads)
     }

@@ -1,4 +1,5 @@
-//! Shard 0 hosts the member: it carries its connections and disk operations, and asks all shards for barriers.
+//! Runs the `Member` state machine on shard 0: performs its network and disk operations, and collects barrier
+//! confirmations from all shards.
 
 use super::messages::{ScopeMessage, StepResult};
 use super::{Context, Event};
@@ -95,7 +96,7 @@ impl Control {
         })
     }
 
-    /// The member's state machine. Borrowing it schedules the next drive.
+    /// Borrows the member's state machine, and schedules it to be driven again.
     pub(crate) fn member(&mut self) -> &mut Member {
         self.is_due = true;
         &mut self.member
@@ -185,7 +186,7 @@ impl Control {
         }
     }
 
-    /// A shard has confirmed a barrier or a flush.
+    /// Handles a shard's confirmation of a barrier or a flush. A barrier is complete once all shards have confirmed it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the retired results")]
     pub(super) fn count(&mut self, shards: u16, result: &StepResult) {
         match *result {

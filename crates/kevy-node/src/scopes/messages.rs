@@ -11,10 +11,10 @@ use kevy_proto::ids::TransactionId;
 use kevy_proto::scope::MoveId;
 use kevy_scope::{ScopeIndex, View};
 
-/// What the shards of a member say to each other about scopes.
+/// A message about scopes between the shards of one member.
 #[derive(Clone, Debug)]
 pub enum ScopeMessage {
-    /// To shard 0: the sender is loaded.
+    /// To shard 0: the sender has finished loading.
     Started,
     /// To shard 0: a write came to a scope that this member has taken over.
     FirstWrite(ScopeIndex),
@@ -22,7 +22,7 @@ pub enum ScopeMessage {
     Stepped(StepResult),
     /// The new view of which member serves which scope.
     View(View),
-    /// Confirm this barrier: no command of this shard runs under an earlier view.
+    /// A barrier: confirm that no command on this shard still runs under an earlier view of scope ownership.
     Mark(u64),
     /// Confirm with this number once all commits so far have the given durability.
     Flush(Durability, u64),
@@ -50,12 +50,12 @@ pub enum ScopeMessage {
     DropStaged,
 }
 
-/// What a shard confirms.
+/// A shard's confirmation to shard 0.
 #[derive(Clone, Debug)]
 pub enum StepResult {
-    /// A [`ScopeMessage::Mark`].
+    /// Confirms a [`ScopeMessage::Mark`].
     Barrier(u64),
-    /// A [`ScopeMessage::Flush`].
+    /// Confirms a [`ScopeMessage::Flush`].
     Flushed(Durability, u64),
     #[doc(hidden)]
     Read {

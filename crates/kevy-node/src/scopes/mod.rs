@@ -1,4 +1,5 @@
-//! Several writers, by prefix: the machine of `kevy-member` joined to connections, files and shards.
+//! Scopes give each key prefix its own writer. This module connects the state machine of `kevy-member` to the network,
+//! the files and the shards.
 //!
 //! ```text
 //! other members <-> Member (shard 0) --> view, to all shards --> commands are refused, replies wait
@@ -6,7 +7,7 @@
 //!       scopes.meta <-+    +------------ barriers of all shards
 //! ```
 //!
-//! Each member is also the primary of a stream of all that it has, for replicas outside the cluster.
+//! Each member also acts as a primary for non-member replicas, to which it streams all its data.
 
 mod control;
 mod forwarding;
@@ -37,7 +38,7 @@ use std::sync::Arc;
 
 const STARTING: ErrorReply = ErrorReply::text("LOADING this member is starting");
 
-/// What scopes borrow of the layers below them.
+/// The lower-layer state that scopes borrow for a call.
 #[derive(Debug)]
 pub(crate) struct Context<'a> {
     pub(crate) env: &'a mut Env,
@@ -49,47 +50,45 @@ pub(crate) struct Context<'a> {
     pub(crate) outside_replicas: usize,
 }
 
-/// What scopes ask of their shard, which carries it out in this order.
+/// An action that scopes request from their shard. Actions are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Event {
     ToShard(ShardId, ScopeMessage),
     ToAllShards(ScopeMessage),
     Reply(Caller, Reply),
-    /// The view has changed, and perhaps the lease with it.
+    /// The ownership of scopes has changed, and perhaps the lease with it.
     ViewChanged,
     /// This member has stopped writing a scope.
     Closed,
-    /// Another member writes a scope that was this one's, and may not have what waits for replicas here.
+    /// Another member has taken over one of this member's scopes, and may lack the writes that still wait for replicas here.
     Superseded,
-    /// The group goes on without scopes.
+    /// The group stops using scopes.
     Exit(Exit),
-    /// The shards are to restart with a member that the table lacks.
+    /// Restart the shards to add a member that is not in the current member list.
     ExtendTable,
 }
 
-/// A shard's part in scopes.
+/// One shard's state for scopes, the key prefixes that each have their own writer.
 #[derive(Debug)]
 pub(crate) struct Scoping {
     router: Arc<Router>,
     /// Which member serves which scope. Until the first view arrives, nothing is written.
     view: Option<View>,
-    /// For each scope, whether this member wrote it and knows no successor. Its writes are acknowledged only while the
-    /// lease lasts.
+    /// For each scope, whether this member is its last known writer. Writes to such a scope are acknowledged only while its lease lasts.
     held: Vec<bool>,
     /// The number of `view`. All shards get the same views in the same order.
     view_number: u64,
-    /// For each scope, the view with which this member last stopped to accept its writes.
+    /// For each scope, the number of the view in which this member last stopped accepting writes to it.
     closed_in: Vec<u64>,
-    /// What was done under an earlier view is not acknowledged any more: another member may write its scope by now.
+    /// Writes that ran under an older view are no longer acknowledged, because another member may own their scope by now.
     oldest_valid_view: u64,
-    /// The flushes that shard 0 waits for, each with the end of the log behind it. One of each kind at most.
+    /// The flushes that shard 0 waits for, each with the log position that it must reach. There is at most one of each kind.
     flushing: Vec<(u64, Durability, u64)>,
-    /// On shard 0, once all shards have started.
+    /// The member's state machine. Set on shard 0, once all shards have started.
     control: Option<Box<Control>>,
     /// On shard 0: how many shards have started.
     started: u16,
-    /// On shard 0, until all shards have started: the history of the keys, if they are a copy of an
-    /// electing group.
+    /// On shard 0, until all shards have started: the replication history of the keys, if an elected primary wrote them.
     elected: Option<History>,
     forwarding: Forwarding,
     waits: waiting::Waits,
@@ -97,7 +96,7 @@ pub(crate) struct Scoping {
 }
 
 impl Scoping {
-    /// This shard's part, if the settings name scopes.
+    /// Creates the shard's state. `None` unless scopes are configured.
     pub(crate) fn new(env: &Env) -> Option<Box<Self>> {
         let router = Arc::clone(env.router()?);
         Some(Box::new(Self {
@@ -140,7 +139,7 @@ impl Scoping {
         (answer == kevy_scope::Answer::Here).then_some(scope)
     }
 
-    /// A backup needs a complete copy of every scope: it would hold a part of any other, or nothing.
+    /// The error for a backup if this member lacks a complete copy of some scope, since the backup would miss keys.
     pub(crate) fn refusal_of_backup(&self) -> Option<ErrorReply> {
         let Some(view) = &self.view else {
             return Some(STARTING);
@@ -155,7 +154,7 @@ impl Scoping {
         Some(ErrorReply::Other(text.into()))
     }
 
-    /// The other members that write scopes of which this one has a copy.
+    /// The writers of the scopes that this member replicates from other members.
     pub(crate) fn followed_writers(&self) -> Vec<kevy_proto::election::NodeId> {
         let Some(view) = &self.view else {
             return Vec::new();
@@ -167,7 +166,8 @@ impl Scoping {
         self.router.table().iter().filter_map(writer).collect()
     }
 
-    /// What this member has of each scope (`open`, `complete` or `none`), and its prefix. That of the keys under no scope is empty.
+    /// For each scope, the state of the local copy (`open`, `complete` or `none`) and the prefix. Keys outside all
+    /// scopes have the empty prefix.
     pub(crate) fn copies_for_backup(&self) -> Result<Vec<(&'static str, String)>, ErrorReply> {
         let (view, table) = (self.view.as_ref().ok_or(STARTING)?, self.router.table());
         let copies = table.iter().map(|(scope, row)| {
@@ -182,7 +182,7 @@ impl Scoping {
         Ok(copies.collect())
     }
 
-    /// The place in the table of the other member that writes all of `keys`, if there is one.
+    /// The index of the other member that writes all of `keys`, if there is one.
     pub(crate) fn foreign_writer(&self, keys: &[&[u8]]) -> Option<usize> {
         let touched = self.router.table().touched(keys.iter().copied());
         let writer = self.view.as_ref()?.foreign_writer(&touched)?;
@@ -197,7 +197,7 @@ impl Scoping {
         &mut self.forwarding
     }
 
-    /// Until when what was written may be acknowledged: the end of the earliest lease on a scope that is held.
+    /// Until when writes may be acknowledged: the earliest end of a lease on one of this member's scopes.
     pub(crate) fn lease(&self) -> Lease {
         let held = self
             .router
@@ -252,7 +252,7 @@ impl Scoping {
         }
     }
 
-    /// Lends the control out, so that it can be given the whole shard's keys. It must be put back within the handler.
+    /// Takes the `Control` out, so that the caller can give it access to the stores. The same handler must call `put_control`.
     pub(crate) fn take_control(&mut self) -> Option<Box<Control>> {
         self.control.take()
     }
@@ -261,7 +261,7 @@ impl Scoping {
         self.control = Some(control);
     }
 
-    /// Continues scopes: once a turn.
+    /// Confirms finished flushes, and drives the member's state machine. Called once per turn.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) {
         self.confirm_flushes(cx);
         if let Some(control) = &mut self.control {
@@ -269,7 +269,7 @@ impl Scoping {
         }
     }
 
-    /// A shard tells shard 0 something, or the other way round. For a flush, all commits are in the log.
+    /// Handles a message between shard 0 and a shard. For a flush, all commits must be in the log.
     pub(crate) fn take_message(&mut self, cx: &mut Context<'_>, message: ScopeMessage) {
         match (message, &mut self.control) {
             (ScopeMessage::Started, _) => {
@@ -316,7 +316,8 @@ impl Scoping {
             .extend(results.map(|result| Event::ToShard(ShardId(0), result)));
     }
 
-    /// This shard is loaded, and its store is latched. None of its keys expires before this member writes their scope.
+    /// Reports to shard 0 that this shard has loaded. Its store must be latched. Expiry is disabled for each key until
+    /// this member writes the key's scope.
     pub(crate) fn begin_scopes(&mut self, cx: &mut Context<'_>, elected: Option<History>) {
         self.elected = elected;
         let foreign = self.router.foreign_keys(|_| false);
@@ -324,7 +325,7 @@ impl Scoping {
         self.tell_scopes(ScopeMessage::Started);
     }
 
-    /// Tells shard 0 something.
+    /// Sends a message to shard 0.
     fn tell_scopes(&mut self, message: ScopeMessage) {
         self.events.push(Event::ToShard(ShardId(0), message));
     }
@@ -348,7 +349,7 @@ impl Scoping {
             match after {
                 ScopeRole::Open => *held = true,
                 ScopeRole::FirstWrite | ScopeRole::Fenced => {}
-                // Until it is known who writes, what was written is not acknowledged without a lease.
+                // Until the outcome of the move is known, the scope stays held, so that its writes still need the lease.
                 ScopeRole::Moving(_) if view.is_leased(scope) => {}
                 ScopeRole::Moving(_) | ScopeRole::Elsewhere(_) => {
                     // A committed move first appears in the view as a move without a lease.
@@ -370,7 +371,7 @@ impl Scoping {
         }
     }
 
-    /// The views under which what was done may still be acknowledged, up to the present one.
+    /// The numbers of the ownership views whose writes may still be acknowledged.
     pub(crate) fn valid_views(&self) -> RangeInclusive<u64> {
         self.oldest_valid_view..=self.view_number
     }

@@ -1,4 +1,4 @@
-//! What clients ask of scopes: `MOVE-SCOPE`, `SCOPE`, `FAILOVER`. Shard 0 answers.
+//! Handles `MOVE-SCOPE`, `SCOPE` and `FAILOVER` on shard 0 of a member with scopes.
 
 use super::{Control, Event, STARTING, Scoping};
 use crate::base::{Caller, Env, NodeEvent, Reply};
@@ -11,7 +11,7 @@ use kevy_scope::UNSCOPED;
 use kevy_scope::moving::MovePhase;
 use std::time::Duration;
 
-/// What a client wants of scopes.
+/// A client's command about scopes.
 #[derive(Clone, Debug)]
 pub enum ScopeRequest {
     /// `MOVE-SCOPE prefix from to`.
@@ -72,7 +72,7 @@ impl Scoping {
         self.events.push(Event::Reply(caller, reply));
     }
 
-    /// `FAILOVER`: moves the keys under no scope to the member whose clients connect at `target`, or to a standby.
+    /// `FAILOVER`: hands the keys outside all scopes to the member with client address `target`, or else to a standby.
     pub(crate) fn fail_over(
         &mut self,
         env: &Env,
@@ -169,7 +169,7 @@ impl Scoping {
         self.events.push(Event::Reply(caller, result.into()));
     }
 
-    /// The group as this member sees it, on shard 0 and once it has begun. The primary is that of the keys under no scope.
+    /// The status of the group. `None` except on shard 0 after startup. The primary is the writer of the keys outside all scopes.
     pub(crate) fn group_status(&self, now: Instant) -> Option<Status> {
         let (member, membership) = (self.control()?.state(), self.router.membership());
         let primary = member.serving_primary(now);

@@ -1,6 +1,7 @@
-//! Which requests wait while a scope changes its writer, in place of `-QUIESCED`: forwarded ones, and those for keys under no scope.
+//! While a scope changes its writer, forwarded requests and requests for keys outside all scopes wait instead of getting `-QUIESCED`.
 //!
-//! A request that was forwarded to the source of a move waits there, which keeps its connection's order, and is then passed on.
+//! A request that was forwarded to the old writer waits there, which preserves its connection's order. It is then
+//! passed on to the new writer.
 
 use super::Scoping;
 use kevy_proto::election::NodeId;
@@ -12,7 +13,7 @@ use std::time::Duration;
 const WAIT_LIMIT: Duration = Duration::from_secs(10);
 /// How long a write waits at most for a lease to be renewed after a slow command.
 const RENEWAL_LIMIT: Duration = Duration::from_millis(500);
-/// How long the source of a move passes requests on. By then the others have heard of the move, or take it for down.
+/// How long the old writer passes requests on after a move. By then the other members know of the move, or consider the old writer down.
 const PASS_ON_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(super) struct Waits {
     scopes: Vec<Change>,
     /// The latest deadlines over all scopes.
     latest: Change,
-    /// The keys under no scope were handed over, and clients are about to be disconnected.
+    /// The keys outside all scopes have a new writer, and clients are about to be disconnected.
     awaits_disconnect: bool,
     /// Until then a write waits for a lease that has run out during a slow command.
     renewal_until: Instant,
@@ -78,8 +79,8 @@ impl Scoping {
         now < self.waits.latest.waits_until.max(self.waits.renewal_until)
     }
 
-    /// A slow command has ended within this turn. Keep-alives have renewed the promises meanwhile, but a shard cannot extend a lease
-    /// from before the last change of terms by itself. It has to wait for shard 0's next view.
+    /// Makes writes wait briefly instead of failing, when a scope's lease seems to have expired during a slow command. Keep-alives have
+    /// renewed it meanwhile, but if this member's set of leases has changed, only shard 0 can publish the extension.
     pub(crate) fn await_renewal(&mut self, now: Instant) {
         self.waits.renewal_until = now + RENEWAL_LIMIT;
     }
@@ -97,7 +98,8 @@ impl Scoping {
         scopes.any(|scope| now < self.waits.scopes[scope.index()].passes_on_until)
     }
 
-    /// The scope that a request with these keys waits for, if any, and whether that awaits its first write.
+    /// The scope whose change of writer a request for `keys` must wait for, if any, and whether that scope awaits its
+    /// first write after a takeover.
     pub(crate) fn awaited_scope(
         &self,
         keys: &[&[u8]],

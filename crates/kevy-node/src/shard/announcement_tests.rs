@@ -1,5 +1,5 @@
-//! What shards announce: notifications and lines for monitors; and pauses. Messages between the shards travel in
-//! any order that keeps each pair of shards in order.
+//! Tests of keyspace notifications, `MONITOR` and `CLIENT PAUSE`. Messages between shards are delivered in random
+//! order, but FIFO for each pair of shards.
 
 use super::tests::{Client, Process, key_on};
 use super::*;
@@ -42,7 +42,7 @@ pub(super) fn pass(process: &mut Process, now_ms: u64) {
 
 // ---- notifications -----------------------------------------------------------------------------------------------
 
-/// The events of `key` that a subscriber of its keyspace channel got.
+/// Extracts the event names from the output of a keyspace channel's subscriber.
 fn events(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.split("\r\n").collect();
     let messages = lines.chunks(7).filter(|chunk| chunk.len() == 7);
@@ -110,7 +110,7 @@ fn an_expired_event_is_published_when_the_key_expires() {
 
 // ---- monitors ----------------------------------------------------------------------------------------------------
 
-/// The commands of a monitor's lines.
+/// Extracts the commands from `MONITOR` output.
 fn shown(text: &str) -> Vec<String> {
     let lines = text.lines().filter_map(|line| line.split_once("] "));
     lines.map(|(_, command)| command.to_owned()).collect()
@@ -161,7 +161,7 @@ fn a_slow_monitor_is_disconnected() {
     let monitor = connect(&mut process, 0, 0);
     process.ask(monitor, "MONITOR");
     let client = connect(&mut process, 0, 1);
-    // The monitor's output is not taken meanwhile.
+    // The monitor reads none of its output during this loop.
     for _ in 0..200 {
         let text = format!("ECHO {}\r\n", "x".repeat(100));
         process.shards[0].handle_bytes(client.1, text.as_bytes());

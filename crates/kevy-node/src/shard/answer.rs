@@ -1,4 +1,4 @@
-//! How a shard answers the questions of the control plane.
+//! Answers the administrative queries that shards send each other, for example for `INFO` and `CLIENT LIST`.
 
 use super::Shard;
 use crate::base::{Caller, Slot};
@@ -14,7 +14,7 @@ use kevy_proto::resp::ErrorReply;
 use std::collections::BTreeSet;
 
 impl Shard {
-    /// Answers a question about this shard, or does what was asked.
+    /// Carries out `query` on this shard, and answers `caller`.
     pub(super) fn answer(&mut self, caller: Caller, query: Query) {
         self.prepare_answer(matches!(query, Query::Summary { .. }));
         let answer = match query {
@@ -63,7 +63,7 @@ impl Shard {
                 self.unpause();
                 Answer::Done
             }
-            // Shard 0 decides; the others only answer that they were asked.
+            // Shard 0 handles node-wide queries. The other shards only acknowledge them.
             _ if query.is_for_node() && self.env.id() != ShardId(0) => Answer::Done,
             Query::Save(kind, waits) => return self.answer_save(kind, waits, caller),
             Query::Reload { saves } => return self.reload(saves, caller),
@@ -75,7 +75,7 @@ impl Shard {
             Query::AwaitFollowers(wait, until) => {
                 return self.await_replicas(caller, &wait.0, ScopeSet::default(), until);
             }
-            // No command asks these. They are kept for programs written against release 0.1.0.
+            // No command sends these queries. They are kept for programs written against release 0.1.0.
             Query::Watch(..)
             | Query::Publish(_)
             | Query::Topics(..)
@@ -98,7 +98,7 @@ impl Shard {
         }
     }
 
-    /// Latches this shard's store, and brings up to date what requests leave for later.
+    /// Latches this shard's store, and refreshes its lazily maintained statistics.
     pub(super) fn update_figures(&mut self) {
         let id = self.env.id();
         self.own_store().waiters.remove_served(id);
@@ -144,7 +144,7 @@ impl Shard {
         }
     }
 
-    /// Returns how many clients it has unblocked.
+    /// `CLIENT UNBLOCK`. Returns the number of unblocked clients.
     fn unblock(&mut self, connection: ConnectionId, with_error: bool) -> usize {
         if self.unblock_asker(connection, with_error) {
             return 1;
@@ -181,8 +181,8 @@ impl Shard {
             .configure_store(&self.env, &mut self.stores, self.env.id());
         self.note_replicated();
         self.publish_admission();
-        // After a switch to `always`, all earlier writes must be durable before the reply. A concurrent `CONFIG SET` may have brought the
-        // switch along, and still wait for that sync.
+        // After a switch to `always`, all earlier writes must be durable before the reply. That also applies if a
+        // concurrent `CONFIG SET` has already applied the switch and is still waiting for the sync.
         let is_stricter = (!was_always || self.durability.has_callers())
             && self.env.settings().persistence.appendfsync == AppendFsync::Always;
         if is_stricter {
@@ -216,8 +216,8 @@ impl Shard {
             .filter(|session| filter.suits(session, self.env.now().monotonic))
     }
 
-    /// Closes the sessions that match, the asking one (which waits for the answer) only after its
-    /// reply.
+    /// Closes the sessions that match `filter`. A session that waits for other shards, such as the sender of
+    /// `CLIENT KILL`, gets its reply first.
     fn kill(&mut self, filter: &ClientFilter) -> usize {
         let victims: Vec<Slot> = self
             .sessions_of(filter)

@@ -56,7 +56,7 @@ impl Shard {
         }
     }
 
-    /// The places of the other members that are up and have a client port.
+    /// The indexes of the other members that are up and have a client port.
     fn other_servers(&self) -> Vec<usize> {
         let Some((group, router)) = self.shared.group.as_ref().zip(self.env.router()) else {
             return Vec::new();

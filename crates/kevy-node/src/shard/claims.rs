@@ -1,4 +1,4 @@
-//! What happens when a claim on a store is granted.
+//! Grants and releases claims, which lock a whole store for several event-loop turns (`DEBUG RELOAD`).
 
 use super::Shard;
 use crate::exec::Message;
@@ -6,7 +6,7 @@ use crate::store::{Access, Ticket, Waiting};
 use kevy_proto::ids::TransactionId;
 
 impl Shard {
-    /// Queues a claim on this shard's store.
+    /// Requests a long-lived lock on this shard's store, and grants it at once if the store is free.
     pub(super) fn claim(&mut self, waiting: Waiting) {
         if let Some(ticket) = self.stores.enqueue_claim(waiting) {
             self.run_granted(vec![ticket]);
@@ -42,7 +42,7 @@ impl Shard {
         self.publish_admission();
     }
 
-    /// Ends a claim that was held across turns.
+    /// Releases a long-lived lock on the store, and grants the next waiting ones.
     pub(super) fn release_claim(&mut self, id: TransactionId) {
         if let Some(ticket) = self.stores.take_kept(id) {
             let mut granted = Vec::new();

@@ -1,7 +1,7 @@
-//! When a shard compacts its keys (`activedefrag`): while the process is much larger than what its shards hold.
+//! Schedules defragmentation (`activedefrag`). It runs while the resident size is much larger than the memory that the shards account for.
 //!
-//! The difference, the *waste*, may be gaps between allocations, or buffers that nobody counts. Only a pass can tell. So passes follow
-//! each other closely while they make progress or the waste grows, and otherwise ever more rarely.
+//! The difference, the *waste*, may be fragmentation or uncounted buffers, and only a compaction pass can show which.
+//! So passes repeat quickly while they make progress or the waste grows, and back off otherwise.
 
 use kevy_engine::keyspace::Compaction;
 use kevy_proto::time::Instant;
@@ -9,9 +9,9 @@ use std::time::Duration;
 
 /// The fragmentation that is always tolerated: a fraction of the used memory, plus a number of bytes.
 const TOLERATED: (u64, u64) = (10, 8 << 20);
-/// A process that has outgrown `maxmemory` tolerates only this part of it.
+/// Once the process exceeds `maxmemory`, the tolerated waste is at most the limit divided by this number.
 const LIMIT_PART: u64 = 64;
-/// A pass counts as progress if it moved 1/N of the shard's key memory, for this N, and less than the previous pass.
+/// A pass counts as progress if it moved more than the shard's key memory divided by this number, and less than the previous pass.
 const PROGRESS_PART: u64 = 64;
 /// The shortest and the longest pause between passes. The shortest lets freed pages show in the resident size.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(400), Duration::from_secs(1000));
@@ -43,12 +43,12 @@ impl Heap {
     }
 }
 
-/// The schedule of one shard's passes.
+/// The schedule of one shard's compaction passes.
 #[derive(Debug, Default)]
 pub(super) struct Compactor {
     /// The pass that is under way, and when its next step is due.
     pass: Option<(Compaction, Instant)>,
-    /// `None` if no pass has ended since the waste has last grown.
+    /// The previous pass. It is forgotten when fragmentation grows, which resets the backoff.
     last: Option<LastPass>,
 }
 
@@ -88,12 +88,12 @@ impl Compactor {
         (now >= due).then_some(pass)
     }
 
-    /// A step that began at `now` has brought the pass so far, and more follow.
+    /// Stores the progress of a step that began at `now`, and schedules the next step.
     pub(super) fn note_step(&mut self, pass: Compaction, now: Instant, took: Duration) {
         self.pass = Some((pass, now + took * (1 + STEP_PAUSE_FACTOR)));
     }
 
-    /// The pass has ended, and has moved the given number of the shard's bytes.
+    /// Ends the pass, and chooses the pause before the next one from how many bytes it moved.
     pub(super) fn note_end(&mut self, now: Instant, moved_bytes: u64, keyspace_bytes: u64) {
         let is_converging = self
             .last
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn little_waste_is_tolerated_unless_the_process_has_outgrown_maxmemory() {
+    fn slight_fragmentation_is_tolerated_unless_the_process_exceeds_maxmemory() {
         assert_eq!(passes(None, |_| 118, |_| 0), []);
         assert_eq!(passes(Some(117), |_| 118, |_| 0), []);
         assert_ne!(passes(None, |_| 119, |_| 0), []);

@@ -11,14 +11,14 @@ use kevy_member::LinkId;
 use kevy_member::group::Links;
 use kevy_proto::ids::ShardId;
 
-/// From this size on output does not wait for the other connections of its turn.
+/// Output of at least this size is sent immediately, instead of at the end of the turn.
 const EARLY_OUTPUT_BYTES: usize = 16 * 1024;
 
 /// The component that a connection belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Clients,
-    /// A replica, the primary, or a question to another node.
+    /// A link to a replica or to the primary, or a query to another server.
     Replication,
     /// Another member of the group.
     Peers(LinkId),
@@ -27,7 +27,7 @@ pub(super) enum Owner {
 }
 
 impl Owner {
-    /// The owner of a connection that the shard has asked for with this number.
+    /// The component that requested the outgoing connection `number`.
     fn of_number(number: u64) -> Self {
         if let Some(link) = link_of_number(number) {
             Self::Peers(link)
@@ -64,7 +64,7 @@ impl Shard {
         }
     }
 
-    /// Reports that a connection to a member has begun or ended, once this member takes part in its group.
+    /// Calls `call` with the links to the other members. Returns `None` until the election or the scopes have started.
     fn with_links(&mut self, call: impl FnOnce(&mut Peers, &mut Env, &mut Links)) -> Option<()> {
         let links = match &mut self.scopes {
             Some(scoping) => scoping.control_mut()?.member().links_mut(),
@@ -80,7 +80,7 @@ impl Shard {
         }
     }
 
-    /// The next connection to be made: its number and the address.
+    /// The number and address of the next connection that the host must open.
     pub fn poll_connect(&mut self) -> Option<(u64, String)> {
         self.peers
             .poll_connect()
@@ -90,7 +90,7 @@ impl Shard {
             .or_else(|| self.durability.poll_inquiry_connect())
     }
 
-    /// A connection that was asked for could not be made.
+    /// Handles the failure to open the outgoing connection `number`.
     pub fn handle_not_connected(&mut self, number: u64, reason: &str) {
         match Owner::of_number(number) {
             // The cron retries keep-alive connections.
@@ -110,7 +110,7 @@ impl Shard {
         }
     }
 
-    /// A connection was accepted, or made.
+    /// Handles a new incoming or outgoing connection.
     pub fn handle_connected(&mut self, slot: Slot, peer: Peer) {
         match (&mut self.lifecycle.keep_alive_links, peer.door) {
             (Some(links), ConnectionKind::Election) => links.accepted(slot),
@@ -130,7 +130,7 @@ impl Shard {
                 self.env.sockets().pass_on(slot, ShardId(0), peer);
                 return self.env.sockets().close(slot);
             }
-            // Another shard may have answered a client already, so the server counts as started.
+            // Another shard may already be serving clients, so the peer is kept waiting instead of being turned away.
             ConnectionKind::Election | ConnectionKind::Replication
                 if self.durability.is_about_to_serve() =>
             {
@@ -168,7 +168,7 @@ impl Shard {
         }
     }
 
-    /// Bytes came over a connection.
+    /// Handles bytes received on a connection.
     pub fn handle_bytes(&mut self, slot: Slot, bytes: &[u8]) {
         match self.owner_of(slot) {
             Owner::Clients => {
@@ -288,7 +288,7 @@ impl Shard {
         self.handle_local();
     }
 
-    /// Nothing can be sent to `slot` any more. Requests that are still in the socket are read and run.
+    /// Handles a failed send to `slot`. Requests that are still in the socket are read and run.
     pub(super) fn handle_send_failed(&mut self, slot: Slot) {
         if self.close_link(slot) {
             return;
@@ -300,7 +300,7 @@ impl Shard {
         }
     }
 
-    /// Closes a connection that is no client's. False if it is a client's.
+    /// Closes a connection to another server. Returns false, and does nothing, if `slot` is a client connection.
     fn close_link(&mut self, slot: Slot) -> bool {
         match self.owner_of(slot) {
             Owner::Clients => return false,
@@ -332,7 +332,7 @@ impl Shard {
         None
     }
 
-    /// Takes a session out of the list of those with output; whether it has some that may leave.
+    /// Marks a session as no longer queued for output. Returns whether it has output that may be sent now.
     fn is_session_due(&mut self, slot: Slot) -> bool {
         let is_due = self.may_send(slot);
         if let Some(session) = self.clients.session_mut(slot) {
@@ -399,7 +399,7 @@ impl Shard {
         output.unwrap_or_default()
     }
 
-    /// The output of a client in slices, if [`Shard::output`] is not all that can be sent.
+    /// A client's sendable output as several slices. `None` if [`Shard::output`] returns all of it.
     #[inline]
     pub(super) fn scattered_output(&self, slot: Slot) -> Option<impl Iterator<Item = &[u8]>> {
         let replies = &self.clients.session(slot)?.replies;
@@ -411,7 +411,7 @@ impl Shard {
         self.env.sockets().poll_close()
     }
 
-    /// The next session that was not read for a while and wants to be read again.
+    /// The next connection whose reading was paused and should resume.
     pub fn poll_readable(&mut self) -> Option<Slot> {
         // Under backpressure a session would only be queued again.
         if self.is_congested() {
@@ -425,7 +425,7 @@ impl Shard {
         self.env.has_readable() && !self.is_congested()
     }
 
-    /// Whether bytes of the client at `slot` are welcome now. If not, the session comes up in [`Shard::poll_readable`].
+    /// Whether the connection at `slot` should be read now. If not, [`Shard::poll_readable`] returns it later.
     pub fn wants_bytes(&mut self, slot: Slot) -> bool {
         match self.owner_of(slot) {
             Owner::Clients => {}
@@ -460,8 +460,8 @@ impl Shard {
         }
     }
 
-    /// Whether a log or another shard is so far behind that clients must wait. Not beside a slow script: it may be the cause, and
-    /// only a client can end it.
+    /// Whether the log or another shard lags so much that clients must wait. Always false during a slow script, which
+    /// may be the cause and which only a client can kill.
     fn is_congested(&self) -> bool {
         let is_behind = self.durability.is_log_congested()
             || self.stores.admission_elsewhere().is_congested

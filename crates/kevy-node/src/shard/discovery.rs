@@ -50,7 +50,8 @@ impl Shard {
         }
     }
 
-    /// Whether this member's writes wait for a successor. Once a primary is known, they may also wait for its replicas.
+    /// Whether this member is handing its role over. Paused writes show that only while no primary is known, since a
+    /// new primary also pauses writes until its replicas connect.
     fn is_giving_role_away(&self, has_primary: bool) -> bool {
         let now = self.env.now().monotonic;
         match &self.scopes {
@@ -65,7 +66,7 @@ impl Shard {
         }
     }
 
-    /// This member's role has changed.
+    /// Disconnects the clients after this member's role has changed, either now or when the write pause ends.
     pub(super) fn note_new_primary(&mut self) {
         if self.with_replication(|replication, _| replication.note_successor()) == Some(true) {
             self.review_hold();
@@ -74,7 +75,8 @@ impl Shard {
         }
     }
 
-    /// Ends this shard's sessions once they have the replies to what has run. Those that may be used to find the primary stay.
+    /// Closes this shard's sessions after their pending replies. Sessions that may be used to find the primary, such as
+    /// Sentinel clients, stay open.
     pub(super) fn end_sessions(&mut self) {
         self.with_scopes(|scoping, _| scoping.note_disconnect());
         for slot in self.clients.slots() {
@@ -98,8 +100,8 @@ impl Shard {
         }
     }
 
-    /// A hand-over has ended. Client libraries, which name themselves by `CLIENT SETINFO`, resend a write after a closed connection,
-    /// but report `-READONLY` to the application. On shard ports they follow `-MOVED`.
+    /// Ends the write pause after a hand-over. Paused client libraries, recognized by `CLIENT SETINFO`, are disconnected first: they retry
+    /// a write after a disconnect, but report `-READONLY` to the application. On shard ports they follow `-MOVED` instead.
     pub(super) fn release_clients(&mut self) {
         let is_meant = |session: &&Session| {
             session.is_paused()

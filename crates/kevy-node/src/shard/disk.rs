@@ -1,4 +1,4 @@
-//! Joins the log to the host's disk, to the stores and to replication.
+//! Connects the log to the host's disk, to the stores and to replication.
 
 use super::Shard;
 use crate::election::ElectionState;
@@ -7,11 +7,12 @@ use crate::scopes::Scoping;
 use kevy_log::{DiskOperation, DiskResult, DiskTask, JournalEvent};
 use kevy_proto::ids::ShardId;
 
-/// How often [`Shard::log_all`] runs the queued parts: for the epoch that is closing, for the open one, and for parts that came meanwhile.
+/// How many times [`Shard::log_all`] runs the queued batches that keep a log epoch open: for the closing epoch, for the
+/// open one, and for batches that arrived meanwhile.
 const PIN_ROUNDS: usize = 3;
 
 impl Shard {
-    /// The next thing to be done with a file, if there is one now.
+    /// The next disk operation to start, if any.
     pub fn poll_disk(&mut self) -> Option<DiskOperation> {
         if let Some(operation) = self.durability.poll_read(&mut self.env, &self.stores) {
             return Some(operation);
@@ -40,7 +41,7 @@ impl Shard {
         Some(operation)
     }
 
-    /// The frames are verified without the log's lock, which the other shards need for their writes.
+    /// Handles a completed backlog read. The frames are verified without the log's lock, which the other shards need for their writes.
     fn handle_backlog(&mut self, result: DiskResult) {
         if let Some(replication) = &mut self.replication
             && let Some(position) = replication.handle_backlog(&self.env, result)
@@ -49,7 +50,7 @@ impl Shard {
         }
     }
 
-    /// An operation on a file has ended.
+    /// Handles a completed disk operation.
     pub fn handle_disk(&mut self, task: DiskTask, result: DiskResult) {
         if let Err(fault) = &result {
             self.durability.note_startup_fault(&self.env, fault);
@@ -61,7 +62,7 @@ impl Shard {
             .replication
             .as_deref()
             .is_some_and(Replication::uses_sync_files);
-        // Several components share a task. The result goes to the one with an operation under way.
+        // Several components share each `DiskTask`. The result goes to the component that has an operation in flight.
         if task == DiskTask::Load && self.durability.is_scrubbing() {
             self.durability.handle_scrub(&self.env, &result);
         } else if task == DiskTask::Load && self.durability.end_file_read(&result) {
@@ -88,7 +89,7 @@ impl Shard {
         self.handle_local();
     }
 
-    /// The write or the sync may have been started by another shard.
+    /// Handles a completed operation of the journal, which another shard may have started.
     fn handle_journal(&mut self, task: DiskTask, result: DiskResult) {
         let (lease, was_congested) = (self.authority().lease, self.durability.is_log_congested());
         self.stores.release();
@@ -129,9 +130,9 @@ impl Shard {
         self.dispatch_events();
     }
 
-    /// Logs the commits of all stores, and lets the replies go that need not wait any longer. No latch is held.
+    /// Logs the commits of all stores, and releases the replies that no longer have to wait. No latch may be held.
     ///
-    /// A shard does this after it has committed, and while its replies wait. So the log needs no particular shard to go on.
+    /// Every shard calls this after it has committed, and while its replies wait. So the log's progress depends on no particular shard.
     pub(super) fn advance_log(&mut self) {
         let is_first = self.env.id() == ShardId(0);
         let must_look = self.stores.owes_collection() || self.durability.is_gate_due();
@@ -155,7 +156,7 @@ impl Shard {
         self.durability.note_log_work();
     }
 
-    /// On shard 0: logs every commit so far, and puts it into the stream. Latches may be released.
+    /// On shard 0: logs all commits so far, and passes them to replication. May release latches.
     pub(super) fn log_all(&mut self) {
         let epoch = self.stores.lanes().open();
         for _ in 0..PIN_ROUNDS {
@@ -165,12 +166,13 @@ impl Shard {
             if is_logged != Some(false) {
                 break;
             }
-            // Queued parts have pinned an epoch, and whoever latches their store runs them.
+            // Queued batches keep the log epoch open. Latching each store runs them.
             for id in self.env.all_shards() {
                 self.latch_alone(id);
             }
             self.stores.release();
         }
+        // Even an empty call moves the new log entries into the replication stream.
         self.with_replication(|_, _| {});
     }
 
@@ -207,7 +209,7 @@ impl Shard {
         }
     }
 
-    /// This node has lost its right to write: nothing waits for replicas any more.
+    /// Stops waiting for replicas, because this node has lost its right to write.
     pub(super) fn give_up_on_replicas(&mut self) {
         self.log_all();
         self.with_own_log(|log, env, stores| {
@@ -216,7 +218,7 @@ impl Shard {
         });
     }
 
-    /// Continues backups, and with what shard 0 does with the data directory. Called once per turn.
+    /// Advances backups, RDB saves and log switches. Called once per turn.
     pub(super) fn drive_dumps(&mut self) {
         if self.durability.has_backups() {
             self.stores.release();

@@ -82,7 +82,7 @@ impl Shard {
         }
     }
 
-    /// Handles another shard's message during a slow script. Replies are passed on; all else waits.
+    /// Handles another shard's message during a slow script. Only batches and wake-ups are handled; other messages are deferred.
     pub(super) fn handle_message_while_busy(&mut self, from: ShardId, message: Message) {
         self.durability.look_again();
         if matches!(
@@ -95,7 +95,7 @@ impl Shard {
         }
     }
 
-    /// As [`Shard::handle_message_while_busy`], for messages that came just before.
+    /// Applies [`Shard::handle_message_while_busy`] to the messages that are already queued.
     pub(super) fn review_deferred(&mut self) {
         for (from, message) in std::mem::take(&mut self.lifecycle.deferred) {
             self.handle_message_while_busy(from, message);
@@ -114,8 +114,8 @@ impl Shard {
         }
     }
 
-    /// Flushes the open batch before a message that may change what is admitted. A scope barrier also requires all
-    /// earlier batches to have run.
+    /// Submits the open batch before a message that may change which commands are allowed. A scope barrier also
+    /// requires all earlier batches to have run.
     fn flush_batches_for(&mut self, message: &Message) {
         if matches!(message, Message::Scope(of) if matches!(**of, ScopeMessage::Mark(_))) {
             self.finish_batches();

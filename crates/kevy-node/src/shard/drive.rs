@@ -1,7 +1,7 @@
-//! The loop that joins a [`Shard`] to its [`Host`]: the only async code of the node.
+//! The event loop that connects a [`Shard`] to its [`Host`]. It is the only async code of a running node.
 //!
-//! A turn: wait; hand in what happened (connections, bytes, messages, files, time); then drain what came out: messages
-//! so that other shards start early, then what is to be written, then replies. The shard decides everything; the loop only carries.
+//! Each iteration (a *turn*) waits for events and passes them to the shard, which makes all decisions. The loop then
+//! drains the shard's output: first messages, so that other shards start early, then disk writes, then replies.
 
 mod while_busy;
 
@@ -30,7 +30,7 @@ pub const READS_PER_TURN: usize = 2;
 pub const MESSAGES_PER_TURN: usize = 1024;
 /// After a read of this many bytes the shard lets the host rebalance connections, since a turn of deep pipelines can take long.
 const LONG_READ_BYTES: usize = 4096;
-/// How often a turn writes the log before it sends its replies: for itself, and for the shards that came meanwhile.
+/// The most log writes per turn before replies are sent: one for this shard's commits, and one for those of other shards meanwhile.
 const WRITES_PER_TURN: usize = 2;
 /// How many slices of a client's output one send takes.
 const SLICES_PER_SEND: usize = 64;
@@ -38,8 +38,8 @@ const SLICES_PER_SEND: usize = 64;
 /// Runs `shard` on `host` until it has shut down. Any [`host::Host`](crate::host::Host) will do. Calls `on_open` once it serves clients.
 ///
 /// # Errors
-/// What [`Transport::wait`](crate::host::Transport::wait) says: the host cannot go on. Or what the shard says: its data
-/// cannot be loaded, or not be written. Or a [`Restart`](crate::restart::Restart).
+/// If [`Transport::wait`](crate::host::Transport::wait) fails, or the shard cannot load or write its data. A request to
+/// restart the shards is returned as a [`Restart`](crate::restart::Restart) error.
 #[expect(
     clippy::await_holding_refcell_ref,
     reason = "while the host waits nothing else asks it for anything"
@@ -108,7 +108,7 @@ pub async fn drive<H: Host + 'static>(
     Err(io::Error::other(restart.clone()))
 }
 
-/// Tells the other shards that shard 0 has ended, for whatever reason. They stay until then, because it ends the log.
+/// A drop guard that tells the other shards that shard 0 has exited. They keep running until then, because shard 0 closes the log.
 struct Ending(Arc<Shared>);
 
 impl Drop for Ending {
@@ -117,18 +117,18 @@ impl Drop for Ending {
     }
 }
 
-/// What the loop keeps between turns.
+/// The state of the event loop.
 struct Driver {
     events: Vec<Event>,
     buffer: Box<[u8]>,
-    /// When the pages that long reads have filled in `buffer` are given back.
+    /// When to return the pages of `buffer` that long reads have touched to the operating system.
     release_at: Option<Instant>,
     /// Connections that had more bytes than one turn reads.
     unread: VecDeque<Slot>,
     /// Connections that the host wants on another shard. Empty between uses; kept to reuse the allocation.
     leaving: Vec<Slot>,
     has_work_left: bool,
-    /// Operations on files that have not ended.
+    /// The number of disk operations in flight whose results will come to this shard.
     operations: usize,
     /// The unhandled events. They are shared, so that they can be handled during a slow script too.
     pending: Pending,
@@ -206,7 +206,7 @@ impl Driver {
             || shard.has_readable();
     }
 
-    /// Tells the host of the load, and the shard of what the host has decided.
+    /// Reports the shard's load to the host, and applies the host's decisions on active shards and connection moves.
     #[inline]
     fn balance<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>) {
         if let Some(spread) = host.borrow_mut().balance(shard.load(), &mut self.leaving) {
@@ -245,10 +245,10 @@ impl Driver {
         }
     }
 
-    /// Starts what is to be done with files. Other shards are woken first: they run their parts meanwhile. Handles the
-    /// pending events that `is_due` picks. Returns whether more may have to be started.
+    /// Starts the due disk operations, after waking the other shards so that they work meanwhile. Handles the pending
+    /// events that `is_due` selects. Returns whether more operations may be due.
     ///
-    /// Nobody else can write the log until the end of a write is handled. So none is left for the next turn, which may be long.
+    /// No other shard can write the log until a write's completion is handled, so that must not wait for a possibly long next turn.
     fn write_log<H: Host>(
         &mut self,
         shard: &mut Shard,
@@ -304,7 +304,7 @@ impl Driver {
         has_started
     }
 
-    /// No operation of the old shards may reach the directory once it is opened again.
+    /// Waits for all disk operations before a restart, so that none reaches the directory after it is reopened.
     async fn await_operations(&mut self, host: &mut impl Host) -> io::Result<()> {
         self.events.extend(self.pending.take());
         loop {
@@ -352,7 +352,7 @@ impl Driver {
         }
     }
 
-    /// Reads `slot` until it has no more, the session wants no more, or it had its share of the turn.
+    /// Reads `slot` until the socket is drained, the session applies backpressure, or `READS_PER_TURN` is reached.
     fn read<H: Host>(&mut self, shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
         for _ in 0..READS_PER_TURN {
             if !shard.wants_bytes(slot) {
@@ -392,12 +392,12 @@ impl Driver {
     }
 }
 
-/// Whether the end of an operation comes to the shard that has started it. That of a sync of the log may come to any.
+/// Whether an operation's result is delivered to the shard that started it. The result of a log sync may go to any shard.
 fn ends_here(task: DiskTask) -> bool {
     task != DiskTask::LogSync
 }
 
-/// A host may write at once, and so block on a hung disk.
+/// Starts a disk operation. The call is marked for the keep-alives, because a host may write synchronously and block on a hung disk.
 #[inline]
 fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOperation) {
     let (keep_alives, id) = (shard.env.keep_alives(), shard.id().index());
@@ -406,7 +406,7 @@ fn start_operation<H: Host>(shard: &Shard, host: &RefCell<H>, operation: DiskOpe
     keep_alives.note_disk_call(id, false);
 }
 
-/// Between two reads: tells other shards of their parts, and runs this one's meanwhile.
+/// Between two reads: wakes the shards that have batched requests queued, and runs those for this shard's store.
 #[inline(never)]
 fn exchange_parts<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
     send_messages(shard, host);
@@ -416,7 +416,7 @@ fn exchange_parts<H: Host>(shard: &mut Shard, host: &RefCell<H>) {
     }
 }
 
-/// Hands in messages of other shards; whether there may be more.
+/// Delivers incoming messages from other shards. Returns whether more may be queued.
 fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
     for _ in 0..MESSAGES_PER_TURN {
         let received = host.borrow_mut().receive_message();
@@ -428,7 +428,7 @@ fn take_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
     true
 }
 
-/// Sends what is for other shards; whether a full queue kept something back.
+/// Sends the outgoing messages to other shards. Returns whether a full queue has left some unsent.
 fn send_messages<H: Host>(shard: &mut Shard, host: &RefCell<H>) -> bool {
     shard.collect_messages();
     if shard.outbox.receivers().is_empty() {
@@ -490,7 +490,7 @@ fn send<H: Host>(shard: &mut Shard, host: &RefCell<H>, slot: Slot) {
     }
 }
 
-/// Sends output that has attachments: how far that came, and how many bytes were offered.
+/// Sends output of several slices with one vectored write. Returns the result and the number of bytes offered.
 #[inline]
 fn send_scattered<H: Host>(shard: &Shard, host: &RefCell<H>, slot: Slot) -> Option<(Sent, usize)> {
     let slices = shard.scattered_output(slot)?.take(SLICES_PER_SEND);

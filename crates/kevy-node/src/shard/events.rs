@@ -42,7 +42,7 @@ impl Shard {
         (self.env.id() == ShardId(0)).then(|| self.with_log(call))?
     }
 
-    /// On shard 0: calls replication, or what will begin it, under the log's lock.
+    /// On shard 0: calls `call` under the log's lock with the replication state, which `call` may create.
     pub(super) fn with_stream<R>(
         &mut self,
         call: impl FnOnce(&mut Option<Box<Replication>>, &mut Context<'_>) -> Option<R>,
@@ -140,7 +140,7 @@ impl Shard {
         Some(result)
     }
 
-    /// Calls the control of scopes, on shard 0 and once it has begun. It acts on that when it is next driven.
+    /// Calls the member's scope controller, on shard 0 after startup. The call takes effect when the controller is next driven.
     pub(super) fn with_control<R>(
         &mut self,
         call: impl FnOnce(&mut Control, &mut Env) -> R,
@@ -152,7 +152,7 @@ impl Shard {
         self.scopes.as_ref()?.control()
     }
 
-    /// Carries out what the parts have reported. What follows from one event is done before the next.
+    /// Handles the events that the components have emitted. The consequences of one event are handled before the next event.
     #[inline]
     pub(super) fn dispatch_events(&mut self) {
         if self.durability.has_events()
@@ -247,8 +247,8 @@ impl Shard {
         }
     }
 
-    /// Writes the first entry of an epoch, which changes nothing. Replies wait for it as for any write, so nobody reads what was
-    /// inherited before enough replicas have it (decision 0017).
+    /// Writes the no-op entry with which an elected primary begins its epoch. Replies wait for it as for any write, so
+    /// no client reads inherited data before enough replicas have it (decision 0017).
     fn open_epoch(&mut self) {
         self.latch_all();
         if let Some(epoch) = self.with_log(|log, env, stores| log.log_opening(env, stores)) {

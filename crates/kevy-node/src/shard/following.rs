@@ -1,4 +1,4 @@
-//! Shard 0 of a replica brings the primary's entries and snapshots into all stores.
+//! On a replica, shard 0 applies the primary's entries and snapshots to all stores.
 
 use super::Shard;
 use crate::durability::SaveKind;

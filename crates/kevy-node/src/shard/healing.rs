@@ -1,5 +1,5 @@
-//! What a host does with the directory of a stopped node whose data cannot be trusted. Nothing is deleted, and the node does not count
-//! as a copy until it has resynced.
+//! Handles the directory of a stopped node whose data is damaged or unwanted. Files are moved to a subdirectory, never
+//! deleted, and the group does not rely on the node's data until it has resynced.
 
 use super::switching::read_state;
 pub use crate::compat::set_damage_aside;
@@ -18,7 +18,7 @@ use kevy_proto::replication::{Epoch, UPSTREAM_FILE};
 use kevy_proto::scope::{SCOPE_MEMORY_FILE, WRITERS_FILE};
 use std::fmt;
 
-/// What a node remembers of its group.
+/// The files in which a node stores the state of its group.
 pub const STATE_FILES: [&str; 5] = [
     BALLOT_FILE,
     SCOPE_MEMORY_FILE,
@@ -40,7 +40,7 @@ pub enum DataSource {
 }
 
 impl DataSource {
-    /// `None` for a node that has nobody to ask.
+    /// The source for a node with these settings. `None` if it has no other node to resync from.
     #[doc(hidden)]
     pub fn for_settings(settings: &Settings) -> Option<Self> {
         let has_peers = matches!(settings.membership(), Ok(Some(of)) if of.members().len() > 1);
@@ -55,7 +55,7 @@ impl DataSource {
     }
 }
 
-/// Why a directory could not be set aside or reset completely. A retry continues where this attempt stopped.
+/// Why the data files could not be moved away or reset completely. A retry continues where this attempt stopped.
 #[derive(Debug)]
 pub struct HealingError(String);
 
@@ -85,11 +85,11 @@ impl From<ScopesError> for HealingError {
     }
 }
 
-/// After a failed start: if files are damaged and `source` may have the data, sets them aside and returns where they are. The
-/// host then starts the node again.
+/// After a failed start: if the files are damaged and `source` may have the data, moves them to a subdirectory and
+/// returns its name. The host then starts the node again.
 ///
 /// # Errors
-/// If the disk fails, or has damaged too many copies already.
+/// If the disk fails, or too many directories of damaged files already exist.
 #[doc(hidden)]
 pub async fn set_damaged_files_aside(
     disk: &mut impl Disk,
@@ -125,19 +125,19 @@ pub async fn set_damaged_files_aside(
     Ok(set_aside(disk, reason, &imported, unix_ms).await?)
 }
 
-/// Makes the node a new one: sets its data aside, with all that it remembers of its group. Returns where they are.
+/// Resets the node by moving its data and its group state to a subdirectory. Returns the name of that directory.
 ///
 /// # Errors
 /// If the disk fails.
 pub async fn reset(disk: &mut impl Disk, unix_ms: i64) -> Result<Option<String>, HealingError> {
     let imported = Settings::default().persistence.redis_files;
-    // The state goes first, so that a crash cannot leave a member that vouches for data that it lacks.
+    // The group state is moved first, so that a crash cannot leave a member that votes without its data.
     let mut first = STATE_FILES.to_vec();
     first.extend(imported.iter().map(String::as_str));
     Ok(set_aside(disk, AsideReason::Unwanted, &first, unix_ms).await?)
 }
 
-/// Before data is cut from a directory: records that it is no complete copy. Returns whether it is a member's.
+/// Marks the directory's data as incomplete, before some of it is removed. Returns whether the directory belongs to a group member.
 ///
 /// # Errors
 /// If the disk fails, or a newer version has written the member's state.
@@ -146,7 +146,8 @@ pub async fn mark_incomplete(disk: &mut impl Disk) -> Result<bool, HealingError>
     Ok(withdraw_copies(disk).await? | withdraw_vote(disk).await?)
 }
 
-/// Records that no copy of a scope is complete. False if there is no record of copies, so that no other member may have one.
+/// Marks the local copies of all scopes as incomplete. Returns false if none is recorded, in which case the other
+/// members may not have the data.
 async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
     if let Some(mut state) = read_state(disk).await? {
         state
@@ -164,7 +165,8 @@ async fn withdraw_copies(disk: &mut impl Disk) -> Result<bool, HealingError> {
     Ok(true)
 }
 
-/// Records that the member needs a resync. False if it has seen no election, so that no other member may have its data.
+/// Records that the member needs a resync. Returns false if it has seen no election, in which case the other members
+/// may not have its data.
 ///
 /// The ballot stays: if all members lost theirs, they would form a new group without data.
 async fn withdraw_vote(disk: &mut impl Disk) -> Result<bool, HealingError> {

@@ -1,6 +1,5 @@
-//! What the node needs of an operating system, as traits. Two hosts implement them: glommio in
-//! production (`kevy`), turmoil in simulation (`kevy-sim`). Nothing else of the node touches
-//! sockets, files, clocks or entropy.
+//! The traits through which the node uses the operating system. Two hosts implement them: glommio in production (`kevy`), and turmoil in
+//! simulation (`kevy-sim`). No other code of the node touches sockets, files, clocks or entropy.
 //!
 //! One host value belongs to one shard. [`drive`](crate::drive::drive) owns both and is the only place that awaits.
 
@@ -20,13 +19,13 @@ use kevy_proto::time::Instant;
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
-/// Gives random numbers: seeds for hashers and generators. The simulator's come from its seed.
+/// A source of random seeds for hashers and generators. The simulator derives them from its own seed.
 pub trait Entropy {
-    /// Any 64 bits.
+    /// Returns 64 random bits.
     fn next_u64(&mut self) -> u64;
 }
 
-/// Something that happened to a shard's connections and files.
+/// An I/O event that the host reports to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A connection was accepted, or made ([`ConnectionKind::Upstream`]), at `slot`.
@@ -36,9 +35,9 @@ pub enum Event {
         /// The connection's addresses and kind.
         peer: Peer,
     },
-    /// A connection that the shard asked for was not made.
+    /// An outgoing connection could not be opened.
     NotConnected {
-        /// The number it was asked with.
+        /// The number that was passed to [`Transport::connect`].
         number: u64,
         /// The reason, for the log.
         reason: String,
@@ -49,30 +48,30 @@ pub enum Event {
     Writable(Slot),
     /// The process was asked to stop (SIGTERM, SIGINT).
     ShutdownRequested,
-    /// An operation on a file has ended.
+    /// A disk operation has completed.
     Disk {
         /// What the operation was for.
         task: DiskTask,
-        /// How it ended.
+        /// The result of the operation.
         result: DiskResult,
     },
 }
 
-/// What [`Transport::receive_bytes`] found.
+/// The result of [`Transport::receive_bytes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
     /// That many bytes (at least 1) are in the buffer.
     Bytes(usize),
-    /// None now; a [`Event::Readable`] will come.
+    /// No bytes are available now. An [`Event::Readable`] will follow when some arrive.
     Nothing,
     /// The peer is gone or has closed its side.
     Closed,
 }
 
-/// How far [`Transport::send_bytes`] came.
+/// The result of [`Transport::send_bytes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// That many bytes were taken, perhaps 0. If not all: a [`Event::Writable`] will come.
+    /// This many bytes were accepted, possibly 0. After a partial send, an [`Event::Writable`] will follow.
     Bytes(usize),
     /// The peer is gone.
     Closed,
@@ -86,28 +85,28 @@ pub const MAX_CONNECTS: usize = 16;
 /// How long a shard is willing to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaitLimit {
-    /// Do not wait: there is work left, only collect what has happened.
+    /// The shard has work left, so the host must collect events without blocking.
     pub none: bool,
     /// The latest time to return.
     pub deadline: Instant,
-    /// Answers of other shards are outstanding: it pays to poll a little longer before parking.
+    /// Replies from other shards are outstanding, so it is worth polling a little longer before sleeping.
     pub expects_messages: bool,
 }
 
 /// The connections of one shard, non-blocking.
 pub trait Transport {
-    /// Waits until an event happened, a message arrived in the mesh, or the patience is over, and appends the events.
+    /// Waits for an event, a message from another shard, or the deadline in `wait_limit`, and appends the events.
     ///
     /// # Errors
-    /// Only what makes it pointless to go on (the poller is broken). Faults of one connection show when it is read.
+    /// Only for fatal faults, such as a broken poller. The fault of a single connection is reported when it is read.
     fn wait(
         &mut self,
         wait_limit: WaitLimit,
         events: &mut Vec<Event>,
     ) -> impl Future<Output = io::Result<()>>;
 
-    /// Appends the events that have happened, without waiting: for a shard in the middle of a slow script. A host that cannot
-    /// tell leaves them for [`Transport::wait`].
+    /// Appends the pending events without waiting. It is used during a slow script. A host may instead leave the events
+    /// for [`Transport::wait`].
     fn poll_events(&mut self, _events: &mut Vec<Event>) {}
 
     /// Reads what has arrived on `slot` into `buffer`.
@@ -118,10 +117,10 @@ pub trait Transport {
         &[]
     }
 
-    /// Sends as much of `bytes` as goes without waiting.
+    /// Sends as much of `bytes` as possible without blocking.
     fn send_bytes(&mut self, slot: Slot, bytes: &[u8]) -> Sent;
 
-    /// As [`Transport::send_bytes`], for `slices` one behind the other.
+    /// The vectored form of [`Transport::send_bytes`].
     fn send_slices(&mut self, slot: Slot, slices: &[IoSlice<'_>]) -> Sent {
         let mut total = 0;
         for slice in slices {
@@ -144,28 +143,28 @@ pub trait Transport {
         self.close(slot);
     }
 
-    /// Takes the connection from the shard, and serves `link` over it even while shards are busy. The slot is free from the next
-    /// turn on. On a host that closes it instead, a slow command deposes the primary.
+    /// Takes the connection from the shard, and runs `link` on it even while the shards are busy. The slot is free from
+    /// the next turn on. The default closes the connection, so that a slow command can cost the primary its lease.
     fn keep_alive(&mut self, slot: Slot, _link: KeepAlive) {
         self.close(slot);
     }
 
-    /// Takes the connection from the shard, and reports it to shard `to` as [`Event::Connected`] with `peer`. Nothing has arrived
-    /// on it that was not read. The slot is free from the next turn on. A host that closes it instead serves replicas only at their own ports.
+    /// Moves the connection to shard `to`, which gets an [`Event::Connected`] with `peer`. The connection has no unread input. The slot is
+    /// free from the next turn on. The default closes the connection, so that replicas must use a replication port.
     #[doc(hidden)]
     fn pass_on(&mut self, slot: Slot, _to: ShardId, _peer: Peer) {
         self.close(slot);
     }
 
-    /// Takes the shard's load after each turn and within long ones, and appends the connections that are to move to another shard. Returns the spread if
-    /// it has changed.
+    /// Receives the shard's load after each turn and during long ones, and appends the connections that should move to
+    /// another shard. Returns the set of active shards if it has changed.
     #[doc(hidden)]
     fn balance(&mut self, _load: Load, _leaving: &mut Vec<Slot>) -> Option<Spread> {
         None
     }
 
-    /// Gives a connection that [`Transport::balance`] has named to another shard's host. Returns that shard and the slot that the
-    /// connection has there at once, without an [`Event::Connected`]; `None` if it stays. Its old slot is free from the next turn on.
+    /// Moves a connection that [`Transport::balance`] has selected to another shard. Returns that shard and the connection's new slot, or
+    /// `None` if it stays. No [`Event::Connected`] is reported. The old slot is free from the next turn on.
     #[doc(hidden)]
     fn move_connection(&mut self, _slot: Slot) -> Option<(ShardId, Slot)> {
         None
@@ -176,7 +175,7 @@ pub trait Transport {
     /// [`CONNECT_TIMEOUT`].
     fn connect(&mut self, number: u64, address: &str);
 
-    /// How to make room for more clients, if the host has a limit. Asked once.
+    /// A function that raises the host's connection limit for `maxclients`, if the host has a limit. Called once.
     fn client_fitter(&self) -> Option<FitClients> {
         None
     }
@@ -186,18 +185,18 @@ pub trait Transport {
         false
     }
 
-    /// A client has aborted the shutdown: the next signal counts as the first. Said on shard 0.
+    /// Called on shard 0 when a shutdown was aborted. The host must treat the next signal as the first again.
     fn shutdown_aborted(&mut self) {}
 
     /// Stops accepting connections, replicas' too, for a clean shutdown.
     fn stop_accepting(&mut self);
 }
 
-/// The files of the data directory while the shard is at work: operations run beside its turns.
+/// Asynchronous access to the files of the data directory while the shard is running.
 pub trait Storage {
-    /// Begins `operation`; its end comes as [`Event::Disk`]. Operations on one file may overlap only in that a sync covers
-    /// the writes that had ended before it began. Any shard writes and syncs the log, one write and one sync at a time. The end of
-    /// such a sync may be reported to any shard, so that one in a slow command does not hold it back.
+    /// Starts `operation`, whose result arrives as [`Event::Disk`]. Operations on one file do not overlap, except that a sync may run
+    /// alongside writes; it covers the writes that completed before it began. Any shard may write and sync the log, with one write and one
+    /// sync at a time. A log sync's result may be reported to any shard, so that a slow command does not delay it.
     fn start(&mut self, operation: DiskOperation);
 
     /// As [`Storage::start`], for the scrub. A read should bypass the page cache; its offset and length are multiples of 4 KiB.
@@ -206,18 +205,18 @@ pub trait Storage {
         self.start(operation);
     }
 
-    /// Appends the ends of operations that are over already, so that replies which wait for them leave in the same turn. A host
-    /// may leave them for [`Transport::wait`].
+    /// Appends the results of operations that have already completed, so that the replies that wait for them are sent
+    /// in the same turn. A host may leave them for [`Transport::wait`].
     fn poll_ended(&mut self, _events: &mut Vec<Event>) {}
 
     /// The shard has nothing to do, and replies wait for the sync of its log. A host may block for a moment until that ends, so that
     /// new requests gather for the next sync instead of waking the shard one by one.
     fn await_sync(&mut self) {}
 
-    /// The log has ended, and no operation on it is under way: files that are kept open can be closed.
+    /// Tells the host that the log is closed and has no operation in flight, so that it can close cached files.
     fn close_log_files(&mut self) {}
 
-    /// How large a file may grow, in bytes. Asked once.
+    /// The maximum size of a file, in bytes. Called once.
     fn largest_file_bytes(&self) -> u64 {
         u64::MAX
     }

@@ -30,7 +30,7 @@ impl Shard {
         match self.load_piece(loader, bytes, Target::Start) {
             Ok(progress) => {
                 if progress == LoadProgress::Done {
-                    // On a full disk clients read before the log is open, and their reads must have no effects.
+                    // On a full disk clients may read before the log is open, so a read must not delete expired keys.
                     for id in self.env.all_shards() {
                         self.stores
                             .get(id)
@@ -45,7 +45,7 @@ impl Shard {
         self.durability.put_loading(loading);
     }
 
-    /// Hands a piece of a file to `loader`, and its effects to the stores. All of them have been applied when the pass is done.
+    /// Passes a chunk of a file to `loader`, and queues its effects for the stores. At the end of a pass, all effects have been applied.
     fn load_piece(
         &mut self,
         loader: &mut Loader,
@@ -74,7 +74,7 @@ impl Shard {
         Ok(progress)
     }
 
-    /// All shards know that the data is loaded.
+    /// Starts replication and serves clients, once all shards know that the data is loaded.
     pub(super) fn begin_serving(&mut self) {
         self.own_store();
         self.stores.own().adopt_injection(&self.env);
@@ -118,7 +118,7 @@ impl Shard {
                     (log.go_on_reading(reading, progress), log.is_reloading())
                 });
                 match going_on {
-                    // The last piece has left all stores latched, so nothing was committed since.
+                    // Loading the last chunk left all stores latched, so nothing has been committed since.
                     Some((true, _)) => Some(Ok(())),
                     Some((false, true)) => return,
                     Some((false, false)) | None => None,

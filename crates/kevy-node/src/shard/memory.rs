@@ -1,4 +1,4 @@
-//! Giving back memory that the shard no longer needs: buffers, and the gaps in the heap.
+//! Releases memory that the shard no longer needs, by shrinking buffers and defragmenting the heap.
 
 use super::Shard;
 use super::compaction::{Compactor, Heap};
@@ -6,10 +6,10 @@ use crate::store::Reclaimer;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How often buffers are given back, and for how long a client must have been idle to lose its own.
+/// How often buffers are released, and how long a client must be idle before its buffers are.
 pub(super) const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a shard knows of its memory.
+/// A shard's state for releasing buffers and for compaction.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     next_release: Instant,
@@ -31,7 +31,7 @@ impl Shard {
         self.stores.set_reclaimer(reclaimer);
     }
 
-    /// Gives back buffers that one large request or reply may have grown.
+    /// Shrinks the buffers that a large request or reply may have grown.
     pub(super) fn release_memory_if_due(&mut self) {
         let now = self.env.now().monotonic;
         if now < self.lifecycle.memory.next_release {
@@ -48,7 +48,7 @@ impl Shard {
         }
     }
 
-    /// Looks whether this shard's store, which is latched, is to be compacted.
+    /// Decides whether to start compacting this shard's store, which must be latched.
     pub(super) fn plan_compaction(&mut self) {
         let limit = self.env.settings().server.maxmemory;
         let reclaimer = self
@@ -76,7 +76,7 @@ impl Shard {
         self.metrics.stats().compaction.is_running = memory.deadline().is_some();
     }
 
-    /// Takes a step of the pass that is under way, if one is due. Called once per turn.
+    /// Runs the next step of the compaction pass, if one is due. Called once per turn.
     pub(super) fn continue_compaction(&mut self) {
         let now = self.env.now().monotonic;
         let Some(mut pass) = self.lifecycle.memory.compactor.due_pass(now) else {

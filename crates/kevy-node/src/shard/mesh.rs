@@ -21,15 +21,15 @@ pub trait Mesh {
     /// The next message for this shard, if there is one.
     fn receive_message(&mut self) -> Option<(ShardId, Message)>;
 
-    /// Whether there are fewer cores than shards. Asked once.
+    /// Whether there are fewer cores than shards. Called once.
     fn shares_cores(&self) -> bool {
         false
     }
 
-    /// Removes those of `shards` that have certainly read all that has arrived for them so far, without waking them.
+    /// Keeps only the `shards` that may have unread input. Does not wake any shard.
     fn retain_busy(&self, _shards: &mut Vec<ShardId>) {}
 
-    /// What a simulation injects into the shard. Asked once.
+    /// The simulator's hooks for this shard. Called once.
     fn injection(&mut self) -> Injection {
         Injection::default()
     }

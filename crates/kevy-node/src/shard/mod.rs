@@ -1,11 +1,11 @@
-//! One core's data plane: its parts, and the order in which they take their turns.
+//! One core's data plane: its components, and the order in which they run.
 //!
-//! A pure machine. `handle_*` takes what happened; afterwards the host drains `poll_*`: messages for other shards, then
-//! output of sessions, then sessions to close. [`Shard::deadline`] says when [`Shard::handle_time`] is due at the latest.
+//! A shard is a state machine without I/O. The host passes events to `handle_*`, and then drains `poll_*`: messages for other shards, then
+//! client output, then connections to close. [`Shard::deadline`] says when [`Shard::handle_time`] must next be called.
 //!
-//! A part calls only parts of lower layers. What it wants of others it reports as an event, which the shard carries out in the
-//! same turn. No part waits for a latch: behind a slow script the whole shard is needed to answer clients meanwhile. So the
-//! shard latches the store before it calls a part that uses it.
+//! A component calls only components of lower layers. It reaches the others by emitting an event, which the shard
+//! handles in the same turn. No component waits for a latch, because a shard that waits for a slow script needs all of
+//! its state to answer clients meanwhile. So the shard latches a store before it calls a component that uses it.
 
 mod answer;
 mod broadcast;
@@ -74,17 +74,17 @@ pub struct Shard {
     pub(crate) scripts: Scripts,
     pub(crate) clients: Clients,
     pub(crate) durability: Durability,
-    /// Set on shard 0 once the log is open, unless the node stands alone.
+    /// Set on shard 0 once the log is open, unless the node is standalone.
     pub(crate) replication: Option<Box<Replication>>,
     pub(crate) peers: Peers,
     /// Set if this node takes part in elections.
     pub(crate) election: Option<Box<ElectionState>>,
-    /// Set if several members write.
+    /// Set if scopes are configured, so that each key prefix has its own writer.
     pub(crate) scopes: Option<Box<Scoping>>,
     pub(crate) exec: Exec,
     pub(crate) commands: CommandTable,
     pub(crate) outbox: Outbox,
-    /// What all shards share. Empty until this one has joined.
+    /// The state that all shards share. It is a placeholder until shard 0's `Join` message arrives.
     pub(crate) shared: Arc<Shared>,
     lifecycle: Lifecycle,
 }
@@ -93,7 +93,7 @@ pub struct Shard {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct Lifecycle {
-    /// Messages that are not handled yet. They wait here before the shard has joined, and beside a slow script.
+    /// Unhandled messages. They wait here until shard 0's `Join` message has arrived, and during a slow script.
     deferred: VecDeque<(ShardId, Message)>,
     /// Messages that wait until this shard serves.
     early: Vec<(ShardId, Message)>,
@@ -117,16 +117,16 @@ struct Lifecycle {
     pending_shutdown: Option<PendingShutdown>,
     /// Runs saves and log switches. Only shard 0 uses it.
     directory_jobs: directory_jobs::DirectoryJobs,
-    /// The host is still to close the files of a log that has ended.
+    /// The log was switched off, and the host has not been told to close its files yet.
     has_ended_log: bool,
     stop_flags: StopFlags,
-    /// On shard 0: what the shared view of the group was made of.
+    /// On shard 0: the status from which the shared view of the group was last built.
     group_status: Status,
     reporting: Option<reporting::Reporting>,
 }
 
 impl Shard {
-    /// A shard without keys and sessions. `memory` is what the data directory remembers of the group.
+    /// Creates a shard without keys or sessions. `memory` is the group state from the data directory.
     #[doc(hidden)]
     pub fn create(config: crate::base::ShardConfig, memory: &GroupMemory) -> Self {
         let (env, commands) = (Env::new(config, memory), CommandTable::new());
@@ -164,7 +164,7 @@ impl Shard {
         self.env.set_commit(commit);
     }
 
-    /// Takes what all shards share.
+    /// Adopts the shared state that shard 0 has sent at startup.
     fn join(&mut self, shared: Arc<Shared>) {
         self.shared = shared;
         self.share_with_parts();
@@ -183,7 +183,7 @@ impl Shard {
         self.durability.join(Arc::clone(&shared.logs));
     }
 
-    /// Begins a turn at `now`, and does what has become due.
+    /// Begins an event-loop turn at `now`, and runs the timers and background work that are due.
     pub fn handle_time(&mut self, now: Now) {
         if let Some(replication) = &mut self.replication {
             replication.begin_turn();
@@ -237,7 +237,7 @@ impl Shard {
         if !self.durability.has_log() {
             self.stores.begin_collection();
             self.review_waits();
-            // The Redis replicas may still be owed the writes from before the log was closed.
+            // Writes from before the log was closed may still have to be sent to Redis replicas.
             return self.take_due_redis_cut();
         }
         self.stores.refresh_admission();
@@ -279,8 +279,8 @@ impl Shard {
         }
     }
 
-    /// Ends a turn that began at the time given to [`Shard::handle_time`]: for statistics. Debug builds and the simulator check
-    /// the invariants of all parts here.
+    /// Ends the turn that [`Shard::handle_time`] began, and records its duration. Debug builds and the simulator also
+    /// check the invariants of all components.
     pub fn end_turn(&mut self) {
         let took = self.env.time_at_work();
         let stats = self.metrics.stats();
@@ -298,7 +298,7 @@ impl Shard {
     #[doc(hidden)]
     pub fn deliver(&mut self, from: ShardId, message: Message) {
         self.stores.count(crate::base::Sharing::Messages);
-        // No separate wake-up is sent while another message is queued, so every message counts as one.
+        // No separate wake-up is sent while another message is queued, so every message also acts as a wake-up.
         self.durability.look_again();
         if let Message::Join(shared) = message {
             self.join(shared);
@@ -350,7 +350,7 @@ impl Shard {
         Instant::earliest(&others).map_or(cron, |due| due.min(cron))
     }
 
-    /// Why the shard cannot go on, if it cannot: the process has to stop.
+    /// The fatal error for which the process has to stop, if any.
     pub fn failure(&self) -> Option<&str> {
         self.env.failure()
     }
@@ -362,7 +362,7 @@ impl Shard {
         (to != self.env.id()).then(|| self.outbox.pop(to)).flatten()
     }
 
-    /// Ends a handler: does what it has left to do, in a loop and without recursion, and leaves no latch held.
+    /// Runs the follow-up work that a handler has queued, in a loop instead of by recursion. No latch is held afterwards.
     fn handle_local(&mut self) {
         while self.stores.has_joined() {
             self.flush_mail();
@@ -384,7 +384,7 @@ impl Shard {
         }
     }
 
-    /// Panics if an invariant of a part is broken. Between turns.
+    /// Panics if an invariant of a component is broken. Called between turns.
     fn check(&self) {
         self.env.check();
         self.metrics.check();

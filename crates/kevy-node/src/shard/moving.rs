@@ -1,4 +1,4 @@
-//! Moves the sessions that the host wants on another shard, and lets those that have come go on (decision 0028).
+//! Moves sessions to other shards at the host's request, and resumes those that arrive (decision 0028).
 
 use super::Shard;
 use crate::base::{Load, Slot};
@@ -17,14 +17,14 @@ impl Shard {
         }
     }
 
-    /// Moves the sessions that are to leave and are between two requests. `hand_over` is
-    /// [`Transport::move_connection`](super::host::Transport::move_connection). Returns whether more can leave at once.
+    /// Moves the sessions that the host has selected, if they are between two requests. `hand_over` is
+    /// [`Transport::move_connection`](super::host::Transport::move_connection). Returns whether more can be moved immediately.
     #[cold]
     pub(super) fn move_sessions(
         &mut self,
         mut hand_over: impl FnMut(Slot) -> Option<(ShardId, Slot)>,
     ) -> bool {
-        // This delivers the mail, and removes ended watches and waits from the stores before another shard can add new ones.
+        // Deliver pending messages, and remove finished watches and blocking waits from the stores before the new shard can add others.
         self.handle_local();
         // Shards enter and leave these states at different moments, and a client that moved could observe that.
         if self.durability.is_starting()

@@ -1,7 +1,7 @@
 //! Before a primary shuts down: writes pause, replicas catch up, and an elected primary or a scope's writer hands over.
 //!
-//! Shard 0 polls all shards in rounds. The first round pauses writes. Only later rounds tell how far replicas are, because
-//! until every shard has paused, any of them may write to any store.
+//! Shard 0 polls all shards in rounds. The first round pauses writes. Only later rounds show whether replicas have
+//! caught up, because until every shard has paused, any of them may write to any store.
 
 use super::Shard;
 use crate::base::Caller;
@@ -17,13 +17,14 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a handover waits for all replicas. After that one follower is enough, so a slow one does not hold up writes.
 const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
 
-/// How long a member waits for standbys of its scopes, and then to vote for them. They may be shutting down too.
+/// How long a member stays up so that standbys can take over its scopes with its vote. The wait is short, since they
+/// may be shutting down too.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 
 /// A shutdown that waits for replicas, on shard 0.
 #[derive(Debug)]
 pub(super) struct PendingShutdown {
-    /// Tells this shutdown's reports from those of an aborted one.
+    /// Distinguishes the reports for this shutdown from those for an aborted one.
     id: TransactionId,
     began: Instant,
     until: Instant,
@@ -31,25 +32,25 @@ pub(super) struct PendingShutdown {
     rounds: u64,
     /// Shards that have not reported in this round.
     awaited: u16,
-    /// Whether a connected replica lacks something, by this round's reports.
+    /// Whether a shard has reported a lagging replica in this round.
     is_replica_behind: bool,
-    /// When a follower was last catching up, or a scope was left to its standbys.
+    /// When a follower was last seen catching up, or this member last resigned from a scope.
     progress_at: Instant,
     /// Clients that wait in `SHUTDOWN`; `maxclients` bounds them.
     callers: Vec<Caller>,
 }
 
-/// What a shard and its driver tell each other about a shutdown.
+/// Shutdown flags that the shard and its event loop exchange.
 #[derive(Debug, Default)]
 pub(super) struct StopFlags {
-    /// A signal has ended a slow script. What that has half done must not reach a replica in a full sync.
+    /// A signal has killed a slow script. The shutdown must not wait for replicas, since a full sync would send them its partial writes.
     pub(super) must_not_wait: bool,
     /// The host is still to be told of a `SHUTDOWN ABORT`.
     pub(super) is_aborted: bool,
 }
 
 impl Shard {
-    /// The process got SIGTERM or SIGINT. Every shard is told.
+    /// Handles SIGTERM or SIGINT. Called on every shard.
     pub(super) fn request_shutdown(&mut self) {
         if self.durability.has_save_points(&self.env) && !self.lifecycle.stop_flags.must_not_wait {
             if self.env.id() == ShardId(0) {
@@ -70,7 +71,7 @@ impl Shard {
         }
     }
 
-    /// Shuts the process down once its replicas allow it. `caller` is answered then, or when the shutdown is aborted.
+    /// Shuts the process down once its replicas have caught up. `caller` is answered then, or when the shutdown is aborted.
     pub(super) fn begin_shutdown(&mut self, caller: Option<Caller>) {
         let (id, now) = (self.env.new_transaction_id(), self.env.now().monotonic);
         let timeout = Duration::from_secs(self.env.settings().server.shutdown_timeout);
@@ -105,7 +106,7 @@ impl Shard {
         }
     }
 
-    /// Begins the next round, or gives up. Part of the cron.
+    /// Polls the shards again, or stops waiting after `shutdown-timeout`. Called by the cron.
     pub(super) fn drive_pending_shutdown(&mut self) {
         let (shards, now, is_overtaken) = (
             self.shards(),
@@ -157,7 +158,7 @@ impl Shard {
         self.send_control(ShardId(0), ControlMessage::ShutdownPrepared(id, is_behind));
     }
 
-    /// A shard has reported.
+    /// Counts a shard's report. After the last one of a round, decides whether to wait, hand over or shut down.
     pub(super) fn note_shutdown_prepared(&mut self, id: TransactionId, is_replica_behind: bool) {
         let Some(pending_shutdown) = self
             .lifecycle
@@ -221,7 +222,7 @@ impl Shard {
         }
     }
 
-    /// `SHUTDOWN ABORT`. A handover that has begun goes on.
+    /// `SHUTDOWN ABORT`. A hand-over that has already begun is not cancelled.
     pub(super) fn abort_pending_shutdown(&mut self) -> Answer {
         let is_too_late = self.is_shutting_down();
         let Some(pending_shutdown) = self.lifecycle.pending_shutdown.take_if(|_| !is_too_late)
@@ -230,7 +231,7 @@ impl Shard {
         };
         tracing::warn!("Shutdown manually aborted");
         self.with_control(|control, env| control.member().withdraw_resignations(env.clock()));
-        // Every shard must have the view without the resigned leases before it resumes writes.
+        // Publish the scope ownership first, so that no shard resumes writes under a lease that was given up.
         self.drive_scopes();
         self.broadcast_control(ControlMessage::ShutdownAborted);
         self.lifecycle.stop_flags.is_aborted = true;

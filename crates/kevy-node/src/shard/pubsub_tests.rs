@@ -1,4 +1,4 @@
-//! Publish and subscribe over the shards of one process. The replies expected here were seen from Redis.
+//! Tests of pub/sub across the shards of one process. The expected replies are those of Redis.
 
 use super::tests::{Client, Process, key_on};
 use super::*;
@@ -122,7 +122,7 @@ fn a_resp2_subscriber_is_refused_ordinary_commands() {
 }
 
 #[test]
-fn a_message_reaches_every_shard_in_the_form_its_subscriber_speaks() {
+fn a_message_reaches_subscribers_on_every_shard_in_their_own_resp_version() {
     let mut process = Process::new(4, 3);
     let subscribers: Vec<Client> = (0..4)
         .map(|shard| connect(&mut process, shard, 0))
@@ -159,7 +159,7 @@ fn a_message_reaches_every_shard_in_the_form_its_subscriber_speaks() {
 }
 
 #[test]
-fn a_resp3_subscriber_goes_on_working_and_gets_its_own_messages_after_the_reply() {
+fn a_resp3_subscriber_can_run_commands_and_gets_its_own_messages_after_the_reply() {
     let mut process = Process::new(2, 4);
     let client = connect_resp3(&mut process, 0, 0);
     let confirmed = push(&["subscribe", "a", ":1"]);
@@ -175,7 +175,7 @@ fn a_resp3_subscriber_goes_on_working_and_gets_its_own_messages_after_the_reply(
         list.contains(" flags=P db=0 sub=1 psub=0 ssub=0 "),
         "{list}"
     );
-    // Messages and confirmations come whatever the client says about replies.
+    // `CLIENT REPLY` suppresses neither messages nor subscription confirmations.
     assert_eq!(process.ask(client, "CLIENT REPLY OFF"), "");
     assert_eq!(process.ask(client, "PUBLISH a hi"), message);
     let confirmed = push(&["subscribe", "b", ":2"]);
@@ -224,7 +224,7 @@ fn messages_of_one_connection_keep_their_order() {
     }
 }
 
-/// Whoever got the message finds what its publisher wrote before, whatever the order in which shards get to work.
+/// A subscriber that gets a message can read the publisher's earlier writes, in whatever order the shards run.
 #[test]
 fn a_message_is_delivered_only_after_the_earlier_writes_of_its_publisher() {
     for seed in 0..100 {
@@ -249,7 +249,7 @@ fn a_message_is_delivered_only_after_the_earlier_writes_of_its_publisher() {
 }
 
 #[test]
-fn a_confirmation_comes_before_the_messages_it_announces() {
+fn a_subscription_is_confirmed_before_its_first_message() {
     for seed in 0..50 {
         let mut process = Process::new(2, seed);
         let key = key_on("k", 1, 2);
@@ -354,7 +354,7 @@ fn a_disconnected_client_leaves_no_subscriptions() {
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_is_closed_at_its_own_limit() {
+fn a_subscriber_that_does_not_read_is_closed_at_the_pubsub_output_limit() {
     let mut process = Process::new(2, 7);
     limit(&mut process, "normal 100 0 0 pubsub 20000 5000 10");
     let publisher = connect(&mut process, 1, 0);
@@ -413,7 +413,7 @@ fn subscribers_are_exempt_from_the_idle_timeout() {
 }
 
 #[test]
-fn within_exec_a_publisher_gets_messages_for_its_subscriptions_at_that_point() {
+fn within_exec_a_publisher_gets_only_the_messages_published_while_it_is_subscribed() {
     let mut process = Process::new(2, 4);
     let (client, other) = (
         connect_resp3(&mut process, 0, 0),

@@ -1,5 +1,5 @@
-//! What a shard tells a host that serves metrics and probes. It reports by itself, so a scrape takes no turn and no connection,
-//! and is answered also while the shard is stuck.
+//! Reports metrics and health to the host. Each shard pushes its reports, so a scrape needs no work from the shard and
+//! no client connection, and succeeds even while the shard is stuck.
 
 use super::Shard;
 use crate::exec::Intent;
@@ -9,12 +9,12 @@ use kevy_proto::time::Instant;
 use std::fmt::Debug;
 use std::time::Duration;
 
-/// How often figures are reported.
+/// How often metrics are reported.
 const FIGURES_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Gets the reports of all shards, each on the shard's thread. It must not wait.
+/// Receives the reports of all shards, each on that shard's thread. It must not block.
 pub trait Receiver: Debug + Send {
-    /// Called in every cron.
+    /// Receives a shard's health. Called in every cron.
     fn health(&self, shard: ShardId, health: Health);
 
     /// How long the commands of a shard have taken.
@@ -36,7 +36,7 @@ pub struct Health {
 /// How long the calls of one command took.
 #[derive(Clone, Debug)]
 pub struct Durations {
-    /// As in `INFO commandstats`.
+    /// The command's name, as in `INFO commandstats`.
     pub command: &'static str,
     /// The distribution of the durations.
     pub histogram: Histogram,

@@ -1,4 +1,4 @@
-//! Joins replication, the election and scopes, which decide together what this node is to others.
+//! Coordinates replication, the election and scopes, which together determine this node's role.
 
 use super::Shard;
 use crate::base::{Caller, Lease};
@@ -42,7 +42,7 @@ impl Shard {
         }
     }
 
-    /// Begins replication with the state of all stores behind the log's end.
+    /// Starts replication through `start`, with all stores latched and all their commits logged.
     fn begin_stream(
         &mut self,
         start: impl FnOnce(&mut Context<'_>, Arc<SharedStreams>) -> Option<Replication>,
@@ -58,7 +58,7 @@ impl Shard {
         self.stores.release();
     }
 
-    /// On shard 0: a node that stood alone takes part from now on.
+    /// On shard 0: makes a standalone node a primary, if replication is not running yet.
     fn ensure_replication(&mut self) {
         if self.replication.is_none() && self.env.id() == ShardId(0) {
             self.begin_stream(|cx, streams| {
@@ -70,7 +70,7 @@ impl Shard {
         }
     }
 
-    /// On shard 0: a replica has connected to the port of the clients. This shard decides, because it also switches the log.
+    /// On shard 0: accepts or refuses a replica on the client port. Shard 0 decides, because it also switches the log on and off.
     pub(super) fn admit_replica(&mut self) -> Answer {
         if self.durability.is_starting() {
             return Answer::Failed(LOADING);
@@ -82,7 +82,7 @@ impl Shard {
         Answer::Done
     }
 
-    /// On shard 0, once a turn, when all input has been read.
+    /// Advances replication, the election and scopes. Called on shard 0 once per turn, after all input has been read.
     pub(super) fn drive_roles(&mut self) {
         let has_waits = !self.lifecycle.waits.is_empty();
         self.with_replication(|replication, cx| replication.handle_time(cx, has_waits));
@@ -128,7 +128,7 @@ impl Shard {
         self.with_replication(|replication, cx| replication.send_publications(cx, publications));
     }
 
-    /// On shard 0: tells all shards when writes begin or cease to wait for a change of primary.
+    /// On shard 0: tells all shards to pause or resume writes during a change of primary.
     pub(super) fn review_hold(&mut self) {
         if let Some(replication) = &mut self.replication {
             let owes_disconnect = replication.owes_disconnect();
@@ -183,7 +183,7 @@ impl Shard {
         ])
     }
 
-    /// What decides whether a settled reply may leave.
+    /// The lease and role that are checked just before a held reply is sent.
     pub(super) fn authority(&self) -> Authority {
         let (lease, oldest_view) = match (&self.scopes, &self.election) {
             (Some(scoping), _) => (scoping.lease(), *scoping.valid_views().start()),
@@ -201,7 +201,7 @@ impl Shard {
         self.with_election(ElectionState::tell_election_position);
     }
 
-    /// Replication reports a step.
+    /// Passes the report of a completed replication step to the election or to replication.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "all others are for replication"
@@ -220,7 +220,7 @@ impl Shard {
         };
     }
 
-    /// Takes a step of replication, or news of the lease.
+    /// Runs a replication step, or applies a change of the lease.
     pub(super) fn take_shard_message(&mut self, message: ShardMessage) {
         if let ShardMessage::Lease(end) = message {
             if let Some(replication) = &mut self.replication {

@@ -1,4 +1,5 @@
-//! The end of a shard: sessions get their replies, others are served until they need nobody, the log is made durable.
+//! Shuts a shard down: it sends the pending replies, keeps serving other shards until their sessions have ended, and
+//! makes the log durable.
 
 use super::Shard;
 use crate::exec::{Message, Restart};
@@ -16,10 +17,10 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub(super) enum Shutdown {
     #[default]
     No,
-    /// Replies that are outstanding are still sent, until the grace is over.
+    /// Pending replies are still sent, until the grace period ends.
     Draining {
         until: Instant,
-        /// How many other shards still have sessions that may need this one. It may exit at zero.
+        /// The number of other shards whose sessions may still need this shard. It can exit once that is zero.
         others_left: u16,
         said_goodbye: bool,
     },
@@ -43,7 +44,7 @@ impl Shard {
         }
     }
 
-    /// Restarts to reach a member that is being removed.
+    /// Restarts the shards with a member list that includes a member that is still being removed.
     pub(super) fn extend_table(&mut self) {
         if self.restart(self.env.settings().clone()) {
             tracing::warn!(
@@ -96,7 +97,7 @@ impl Shard {
         self.lifecycle.shutdown != Shutdown::No
     }
 
-    /// Stops if another shard has, also without its message.
+    /// Shuts down if another shard has exited, even if its message has not arrived.
     pub(super) fn follow_finished_shards(&mut self) {
         if self.shared.has_lost_shard.load(SeqCst) {
             self.handle_shutdown();
@@ -130,13 +131,14 @@ impl Shard {
             }
             self.lifecycle.is_closing_log = true;
             if self.env.id() == ShardId(0) && self.durability.has_log() {
-                // No unit begins any more, but other shards may still be in one.
+                // No new command can start, but other shards may still be running one. Latching all stores waits for them.
                 self.latch_all();
                 self.log_all();
                 self.stores.release();
             }
             let is_settled = self.with_own_log(|log, env, _| log.is_log_settled(env, until));
-            // Shard 0 ends the log. The others stay for a snapshot that needs their keys, and for their own writes to it.
+            // Shard 0 closes the log and exits first. The others stay, because a snapshot may need their keys and their
+            // log writes may be in flight.
             let is_last = self.env.id() == ShardId(0)
                 || !self.durability.has_log()
                 || self.shared.has_lost_shard.load(SeqCst);

@@ -1,4 +1,4 @@
-//! Shard 0 begins snapshots, for a file or for replicas, and every shard walks over its own keys for them.
+//! Shard 0 starts snapshots, for a file or for replicas, and every shard serializes its own keys.
 
 use super::Shard;
 use crate::durability::{Purpose, SaveKind};
@@ -13,7 +13,7 @@ use std::time::Duration;
 const LATCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 impl Shard {
-    /// Keeps superseded files, which the host then has to trim. To be called on every shard before its first turn.
+    /// Sets the archive for superseded log files, which the host has to trim. Must be called on every shard before its first turn.
     #[doc(hidden)]
     pub fn set_archive(&mut self, archive: std::sync::Arc<kevy_log::history::Archive>) {
         self.durability.set_archive(archive);
@@ -87,7 +87,7 @@ impl Shard {
         if self.lifecycle.snapshot_at.is_some() || self.stores.is_store_claimed() {
             return false;
         }
-        // A script that a shutdown has cut short leaves keys that are in no log.
+        // A script that a shutdown has killed leaves unlogged partial writes, which must not get into a snapshot.
         let is_ready = self.try_latch_all()
             && !self
                 .env
@@ -95,6 +95,7 @@ impl Shard {
                 .any(|id| self.stores.latched(id).is_abandoned)
             && self.with_own_log(|log, env, stores| log.collect(env, stores)) == Some(true);
         if is_ready {
+            // Even an empty call moves the new log entries into the replication stream.
             self.with_replication(|_, _| {});
         } else {
             self.stores.release();
@@ -128,8 +129,8 @@ impl Shard {
             return;
         };
         replication.drive_full_sync();
-        // Derived effects are turned off before the snapshot for a replica that cannot apply them, so that none follows
-        // the snapshot.
+        // If a replica needs the results of commands such as `COPY`, start logging those before its snapshot, so that
+        // it can apply all later entries.
         if let Some(needs_values) = replication.poll_needs_values() {
             self.latch_all();
             self.env

@@ -1,4 +1,4 @@
-//! What a host does with the directory of a member whose group gets its first scope, or loses its last one (decision 0024).
+//! Converts a member's data directory when its group gets its first scope, or loses its last one (decision 0024).
 
 use super::healing::{HealingError, replace};
 pub use crate::compat::resume_scopes;
@@ -15,7 +15,7 @@ use kevy_proto::scope::{SCOPE_MEMORY_FILE, Term, WRITERS_FILE};
 use kevy_scope::{Exit, Memory};
 use std::io::ErrorKind;
 
-/// At the start of the process: a member whose last scope was removed goes on with a table of no prefixes, until one member has all keys.
+/// At startup: if the `scopes` setting was removed, keeps the member in scope mode with no prefixes until one member has all keys.
 ///
 /// # Errors
 /// If the disk fails, or a newer version has written the member's state.
@@ -84,7 +84,7 @@ pub async fn prepare_restart(
     }
 }
 
-/// Makes this member a group of one, which the others join once they have its data. Until then nobody else can be elected.
+/// Makes this member the only voter of its group. The others join once they have synced its data, and cannot be elected before that.
 async fn keep_data(
     disk: &mut impl Disk,
     settings: &Settings,
@@ -98,7 +98,7 @@ async fn keep_data(
         (file.list.members, file.list.next) = (vec![membership.own().id], Vec::new());
         replace(disk, GROUP_FILE, file.encode()).await?;
     }
-    // The first scope's terms began above the epochs in the log.
+    // Scope terms started above all election epochs in the log, so the term is a safe epoch to continue from.
     let ballot = Ballot {
         epoch: epoch(disk).await?.max(Epoch(term.0)),
         vote: Vote::None,
@@ -122,7 +122,7 @@ async fn remove(disk: &mut impl Disk, file: &str) -> Result<(), HealingError> {
     Ok(())
 }
 
-/// `scopes.meta`, if it has the present format.
+/// Reads `scopes.meta`. `None` if it is missing or not in the current format.
 pub(super) async fn read_state(disk: &mut impl Disk) -> Result<Option<State>, DirectoryFault> {
     let file = read(disk, SCOPE_MEMORY_FILE, MAX_STATE_BYTES + 1).await?;
     Ok(file.and_then(|bytes| State::decode(&bytes)))

@@ -1,5 +1,5 @@
-//! Conversations with shards that have no operating system: bytes in, bytes out, messages carried by the test in any
-//! order that keeps each pair of shards in order.
+//! Tests of shards without an operating system. The tests feed in bytes, and deliver the messages between shards in
+//! random order, but FIFO for each pair of shards.
 
 use super::*;
 use crate::host::ConnectionKind;
@@ -55,7 +55,7 @@ impl Process {
     fn with_fine_clock(shards: u16, seed: u64, fine_clock: Option<fn() -> Instant>) -> Self {
         let mut settings = Settings::default();
         settings.server.threads = shards;
-        // With an odd seed smaller parts go to their owners.
+        // Odd seeds make the other shards compute-only, so that even small batches are sent to them.
         settings.server.accept_shards = (seed % 2 == 1).then_some(1);
         let settings = Arc::new(settings);
         let config = |id| ShardConfig {
@@ -98,7 +98,7 @@ impl Process {
         self.shards[usize::from(client.0)].handle_bytes(client.1, bytes);
     }
 
-    /// Carries one message, or output of one shard; false if there is none.
+    /// Collects the output of all shards, and delivers one random message. Returns false if no message is queued.
     pub(super) fn step(&mut self) -> bool {
         for (from, shard) in self.shards.iter_mut().enumerate() {
             shard.replicate();
@@ -168,7 +168,7 @@ impl Shard {
     }
 }
 
-/// A key with this beginning that `shard` of `shards` owns.
+/// A key with this prefix that belongs to `shard`, out of `shards`.
 pub(super) fn key_on(prefix: &str, shard: u16, shards: u16) -> String {
     let map = SlotMap::new(shards);
     let mut candidates = (0..).map(|n| format!("{prefix}{n}"));
@@ -265,7 +265,7 @@ fn commands_over_several_shards_give_one_merged_reply() {
 }
 
 #[test]
-fn what_follows_a_transaction_in_the_pipeline_sees_it() {
+fn pipelined_commands_see_an_earlier_write_to_several_shards() {
     let mut process = Process::new(2, 4);
     let client = process.connect(0, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
@@ -276,9 +276,9 @@ fn what_follows_a_transaction_in_the_pipeline_sees_it() {
     assert_eq!(reply, "+OK\r\n$1\r\n2\r\n$1\r\n1\r\n+OK\r\n$1\r\n1\r\n");
 }
 
-/// Writers set pairs to equal values, readers never see a mixture, whatever the order of messages.
+/// Writers set all keys to the same value. Readers must never see different values, in any order of messages.
 #[test]
-fn readers_see_all_of_a_transaction_or_nothing() {
+fn mget_sees_all_or_nothing_of_a_write_to_several_shards() {
     for seed in 0..200 {
         let shards = 2 + (seed % 3) as u16;
         let mut process = Process::new(shards, seed);
@@ -322,7 +322,7 @@ fn readers_see_all_of_a_transaction_or_nothing() {
 }
 
 #[test]
-fn a_command_that_finds_no_memory_on_one_shard_changes_nothing_on_any() {
+fn a_multi_key_write_refused_with_oom_changes_no_shard() {
     let mut process = Process::new(2, 9);
     let client = process.connect(0, 0, ConnectionKind::Main);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
@@ -349,7 +349,7 @@ fn a_command_that_finds_no_memory_on_one_shard_changes_nothing_on_any() {
     process.assert_nothing_is_left();
 }
 
-/// Both keys have one deadline. It passes by the clock of the other shard alone.
+/// Both keys have the same deadline, but only shard 1's clock is advanced past it.
 #[test]
 fn keys_with_the_same_deadline_expire_together_across_shards() {
     for meddler in ["active expiry", "another reader"] {
@@ -387,7 +387,7 @@ fn keys_with_the_same_deadline_expire_together_across_shards() {
 }
 
 #[test]
-fn a_client_that_goes_away_leaves_nothing_behind() {
+fn a_disconnected_client_leaves_no_replies_or_locks() {
     let mut process = Process::new(2, 5);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let client = process.connect(0, 0, ConnectionKind::Main);
@@ -448,7 +448,7 @@ fn a_shutdown_sends_outstanding_replies_first() {
     let mut process = Process::new(2, 9);
     let [a, b] = [key_on("a", 0, 2), key_on("b", 1, 2)];
     let client = process.connect(0, 0, ConnectionKind::Main);
-    // The store is held, so the first two requests are queued for it.
+    // Shard 1's store is latched, so the first two requests are queued for it.
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
     let lines = [
         format!("GET {b}"),

@@ -1,4 +1,4 @@
-//! Client-side caching over shards whose messages travel in any order that keeps each pair of shards in order.
+//! Tests of client-side caching. Messages between shards are delivered in random order, but FIFO for each pair of shards.
 
 use super::announcement_tests::{configure, connect, connect_resp3, pass, taken};
 use super::tests::{Client, Process, key_on};
@@ -178,7 +178,7 @@ fn expiry_and_eviction_invalidate_a_key_even_for_its_writer() {
     assert_eq!(taken(&mut process, reader), invalidate(&[&key]));
     process.ask(reader, &format!("SET {key} 1 PX 100\r\nGET {key}"));
     for shard in &mut process.shards {
-        // Time passes, but the cron does not see to expiry before the key is asked for.
+        // Advance the time without running the cron, so that the key expires lazily on access.
         shard
             .stores
             .note_time(shard.env.now().unix, UnixMillis(5000));
@@ -232,14 +232,14 @@ fn parse(bytes: &mut &[u8]) -> Option<Value> {
     Some(value)
 }
 
-/// What a client asked for, and what it learns of the reply.
+/// A pending request, and how its reply affects the client's cache.
 #[derive(Clone, Debug)]
 enum Request {
-    /// The values of these keys.
+    /// The reply has the values of these keys.
     Read(Vec<String>),
-    /// Nothing, but the client has itself changed these keys.
+    /// The client itself has changed these keys.
     Write(Vec<String>),
-    /// The values of these keys, in the last reply of a transaction; queued before.
+    /// The reply to `EXEC` has the values of these keys.
     Exec(Vec<String>),
     Nothing,
 }
@@ -255,7 +255,7 @@ struct Caching {
 }
 
 impl Caching {
-    /// Takes what came: replies fill the cache, invalidations empty it.
+    /// Processes the received output: replies fill the cache, and invalidations remove keys from it.
     fn take(&mut self, process: &mut Process) {
         self.stream
             .extend(process.received.remove(&self.client).unwrap_or_default());
@@ -351,7 +351,7 @@ impl Caching {
     }
 }
 
-/// The property that all of tracking is for (decision record 0007).
+/// The main guarantee of client tracking (decision 0007).
 #[test]
 fn nothing_stale_stays_in_any_cache() {
     let mut cached = 0;

@@ -49,7 +49,7 @@ impl Shard {
         }
     }
 
-    /// Called once per turn. The replies to this shard's own clients leave in the same turn.
+    /// Answers the waits that have ended. Called once per turn; this shard's own clients get their replies in the same turn.
     #[inline]
     pub(super) fn review_waits(&mut self) {
         if !self.lifecycle.waits.is_empty() {

@@ -9,7 +9,7 @@ pub enum ReplicaError {
     /// The primary refused the handshake.
     #[error("the primary refused: {0}")]
     HandshakeRejected(String),
-    /// The primary's answer makes no sense.
+    /// The primary's handshake reply is invalid.
     #[error("invalid handshake reply; check that the address is a replication port")]
     AckMalformed,
     /// The connection ended.
@@ -21,9 +21,9 @@ pub enum ReplicaError {
     /// Entries are missing.
     #[error("expected offset {expected}, got {got}; reconnect")]
     OffsetGap {
-        /// The offset that was due.
+        /// The expected offset.
         expected: u64,
-        /// The offset that came.
+        /// The received offset.
         got: u64,
     },
     /// The bytes received are not a valid replication message.
@@ -35,7 +35,7 @@ pub enum ReplicaError {
     /// The snapshot's bytes are not those that were sent.
     #[error("the snapshot failed its checksum; reconnect")]
     SnapshotDamaged,
-    /// A snapshot came, and the reader wants frames only: [`super::ReplicaClient::next_event`] gives both.
+    /// A snapshot arrived, but the iterator yields only frames. Use [`super::ReplicaClient::next_event`] to receive both.
     #[error("the primary requires a full sync; use next_event to receive its snapshot")]
     SnapshotNeeded,
     /// The connection failed.
@@ -53,7 +53,7 @@ pub(super) fn is_end(error: &io::Error) -> bool {
     .contains(&error.kind())
 }
 
-/// Whether a read has only found nothing yet.
+/// Whether a read only timed out or was interrupted, and can be retried.
 pub(super) fn is_pause(error: &io::Error) -> bool {
     [
         ErrorKind::WouldBlock,

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// How many replicas may be connected.
 pub const MOST_REPLICAS: usize = 32;
-/// How long a replica may stay away and still continue: Redis's default `repl-backlog-ttl`.
+/// How long a disconnected replica can still get a partial resync: Redis's default `repl-backlog-ttl`.
 const AWAY_MAX: Duration = Duration::from_hours(1);
 /// Redis's default `repl-ping-replica-period`.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 const QUIET: Duration = Duration::from_millis(20);
 /// The longest request of a replica.
 const REQUEST_BYTES: usize = 1024;
-/// What every replication ID of a kevy begins with. The next digit says whether its replica has loaded deadlines of hash fields.
+/// The prefix of every replication ID that kevy issues. The next digit records whether the replica supports hash field expiry.
 const ID_PREFIX: &str = "6b657679";
 
 /// How far behind the stream's end a replica may be, in bytes.
@@ -36,7 +36,7 @@ pub struct Lags {
 }
 
 impl Lags {
-    /// For a replica that is connected, and for one that is to continue later.
+    /// Sets the limits for a connected replica, and for a disconnected one that may resume later.
     pub fn new(connected: u64, away: u64) -> Self {
         Self { connected, away }
     }
@@ -45,7 +45,7 @@ impl Lags {
 /// What a replica has said in its handshake.
 #[derive(Clone, Debug)]
 pub struct ReplicaHello {
-    /// Tells its connection from all others.
+    /// The unique number of the replica's connection.
     connection: u64,
     address: (String, u16),
     id: Vec<u8>,
@@ -55,7 +55,7 @@ pub struct ReplicaHello {
 }
 
 impl ReplicaHello {
-    /// The sender of `PSYNC id next`. Its clients connect to `address`.
+    /// Describes the sender of `PSYNC id next`. `address` is its client address.
     pub fn new(connection: u64, address: (String, u16), id: &[u8], next: i64) -> Self {
         let has_loaded_them = id
             .strip_prefix(ID_PREFIX.as_bytes())
@@ -70,7 +70,7 @@ impl ReplicaHello {
         }
     }
 
-    /// Takes what its version or its capabilities say of deadlines of hash fields, if anything.
+    /// Records whether the replica supports hash field expiry, if its version or capabilities show that.
     #[must_use]
     pub fn knowing_field_deadlines(mut self, knows: Option<bool>) -> Self {
         self.knows_field_deadlines = knows.or(self.knows_field_deadlines);
@@ -84,8 +84,7 @@ impl ReplicaHello {
         self.knows_field_deadlines == Some(true)
     }
 
-    /// Whether the replica must not get a dump with such deadlines: it would discard its copy, and
-    /// then perhaps fail to load this one.
+    /// Whether the replica must not get a dump with hash field deadlines. It would discard its data, and then might fail to load the dump.
     pub fn may_lack_field_deadlines(&self) -> bool {
         self.knows_field_deadlines == Some(false)
     }
@@ -115,22 +114,23 @@ struct Replica {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReplicaReport {
-    /// The number that its [`ReplicaHello`] had.
+    /// The connection number from the replica's [`ReplicaHello`].
     #[doc(hidden)]
     pub connection: u64,
-    /// Where its clients connect.
+    /// The replica's client address.
     pub address: (String, u16),
     /// `send_bulk` or `online`.
     pub state: &'static str,
-    /// What the replica has acknowledged.
+    /// The offset that the replica has acknowledged.
     pub offset: u64,
-    /// How many bytes of writes it lacks. Those that are not in the stream yet count as 1.
+    /// The bytes of writes that the replica has not acknowledged. Writes that are not in the stream yet add 1.
     pub lag_bytes: u64,
-    /// For how long it has said nothing.
+    /// The time since the replica last sent anything.
     pub silence: Duration,
 }
 
-/// The stream, and its replicas.
+/// The command stream for Redis replicas, and their state. The stream grows by one transaction per *cut*, a point in
+/// the write order that is consistent across all stores.
 #[derive(Debug)]
 pub struct Feed {
     /// The random digits of the replication ID.
@@ -138,12 +138,13 @@ pub struct Feed {
     /// The retained stream in chunks, each with the offset of its first byte.
     chunks: VecDeque<(u64, Bytes)>,
     end: u64,
-    /// Where the last writes end, and the last with deadlines of hash fields.
+    /// The stream offset after the last write.
     writes_end: u64,
+    /// The stream offset after the last write that changed a hash field's deadline.
     field_deadlines_end: u64,
-    /// For each store: its segments of cuts that have not reached all stores.
+    /// For each store: its batches of commands that still wait for the matching batches of other stores.
     segments: Vec<VecDeque<Segment>>,
-    /// For each incomplete cut: the messages that were published before it.
+    /// For each transaction that is still being assembled: the pub/sub messages to send after it.
     cuts: VecDeque<BytesMut>,
     published: BytesMut,
     replicas: Vec<Replica>,
@@ -169,7 +170,7 @@ impl Feed {
         }
     }
 
-    /// The replication ID, of a replica that has or has not loaded deadlines of hash fields.
+    /// The replication ID. It encodes whether the replica supports hash field expiry.
     pub fn id(&self, has_field_deadlines: bool) -> String {
         format!(
             "{ID_PREFIX}{}{}",
@@ -178,26 +179,27 @@ impl Feed {
         )
     }
 
-    /// The offsets between which bytes are kept.
+    /// The range of stream offsets that is still buffered.
     pub fn kept(&self) -> std::ops::Range<u64> {
         self.chunks.front().map_or(self.end, |(start, _)| *start)..self.end
     }
 
-    /// Adds a `PUBLISH` or `SPUBLISH` behind the writes of the next cut. Returns how many bytes of them wait.
+    /// Queues a `PUBLISH` or `SPUBLISH` to follow the next transaction. Returns the total size of the queued messages.
     pub fn publish(&mut self, words: &[&[u8]]) -> usize {
         self.published.extend_from_slice(&request(words));
         self.published.len()
     }
 
-    /// Every store is about to [hand in](Self::add_segment) what it has written up to one place in the order.
+    /// Starts to assemble a transaction. Every store must then [add](Self::add_segment) its writes up to the same point
+    /// in the write order.
     pub fn begin_cut(&mut self) {
         self.cuts.push_back(std::mem::take(&mut self.published));
     }
 
-    /// Takes a store's segment of its next cut. Returns whether that was the last one, so that the stream has grown.
+    /// Adds one store's writes to its next transaction. Returns whether that completed the transaction, and the stream has grown.
     ///
     /// # Errors
-    /// The stores disagree about commands that they ran together. The stream cannot go on.
+    /// If the stores disagree about commands that they ran together, such as `FLUSHDB`. The stream must then end.
     pub fn add_segment(
         &mut self,
         store: usize,
@@ -242,7 +244,7 @@ impl Feed {
         self.connected().count() < MOST_REPLICAS
     }
 
-    /// Lets a replica go on where it is, if that is possible. Returns the reply to its `PSYNC`.
+    /// Accepts a partial resync if possible, and returns the `+CONTINUE` reply.
     pub fn continue_for(&mut self, replica_hello: &ReplicaHello, now: Instant) -> Option<String> {
         let id = [false, true]
             .map(|has| self.id(has))
@@ -297,7 +299,7 @@ impl Feed {
             .find(|replica| replica.connection == connection)
     }
 
-    /// The last byte of a replica's dump has been handed out.
+    /// Records that the last byte of a replica's dump has been queued for sending.
     pub fn end_dump(&mut self, connection: u64, now: Instant) {
         if let Some(replica) = self
             .replica(connection)
@@ -307,10 +309,10 @@ impl Feed {
         }
     }
 
-    /// Takes the whole requests from what a replica has sent.
+    /// Consumes the complete requests in a replica's input.
     ///
     /// # Errors
-    /// Why its connection has to be closed.
+    /// If the input is malformed. The connection must then be closed.
     pub fn handle_input(
         &mut self,
         connection: u64,
@@ -344,10 +346,10 @@ impl Feed {
         }
     }
 
-    /// The next bytes for a replica, if it takes any now.
+    /// The next bytes to send to a replica, which may be empty.
     ///
     /// # Errors
-    /// Why its connection has to be closed.
+    /// If the replica has timed out, lags too far or cannot apply the stream. The connection must then be closed.
     pub fn poll_transmit(
         &mut self,
         connection: u64,
@@ -406,7 +408,7 @@ impl Feed {
         }
     }
 
-    /// Sends what is due, and forgets the replicas that are too far behind and the bytes that none needs. Returns whether the stream has grown.
+    /// Appends a due `PING` or `GETACK`, drops replicas that lag too far, and trims the buffer. Returns whether the stream has grown.
     pub fn handle_time(&mut self, lags: Lags, now: Instant) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {
@@ -464,7 +466,7 @@ impl Feed {
             .filter(|replica| replica.state != State::Away)
     }
 
-    /// The replicas that are connected. `has_news`: writes wait for the next cut.
+    /// Reports on the connected replicas. `has_news` means that some writes are not in the stream yet.
     pub fn reports(&self, has_news: bool, now: Instant) -> Vec<ReplicaReport> {
         let waiting = u64::from(has_news || !self.cuts.is_empty());
         let report = |replica: &Replica| ReplicaReport {

@@ -1,4 +1,4 @@
-//! What is said before the snapshot or the stream: one request at a time, each with its reply.
+//! The handshake with a Redis primary. Each request is sent after the reply to the previous one.
 
 use super::{Offset, request};
 use bytes::{Buf, Bytes, BytesMut};
@@ -23,7 +23,7 @@ pub struct Login<'a> {
     pub user: &'a [u8],
     /// `masterauth`; empty for none.
     pub password: &'a [u8],
-    /// The port of its own clients.
+    /// The replica's own client port.
     pub port: u16,
 }
 
@@ -42,7 +42,7 @@ impl Login<'_> {
 /// What kind of server has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// A kevy whose replicas connect from this port on. With 0 they connect to the port of its clients.
+    /// A kevy, with its first replication port. 0 means that replicas connect to its client port.
     Kevy(u16),
     /// A kevy that accepts no replicas.
     StandaloneKevy,
@@ -54,7 +54,7 @@ pub enum Identity {
 
 /// Reads the whole reply to [`IDENTIFY`].
 pub fn identify(reply: &[u8]) -> Identity {
-    // A kevy has no passwords, and answers INFO. Redis 6 takes only one section.
+    // These errors identify a Redis, because kevy has no passwords and always answers `INFO`. Redis 6 rejects `INFO` with two sections.
     const REFUSALS: [&str; 4] = ["-NOAUTH", "-NOPERM", "-ERR unknown command", "-ERR syntax"];
     let text = String::from_utf8_lossy(reply);
     let field = |name: &str| {
@@ -78,7 +78,7 @@ pub fn identify(reply: &[u8]) -> Identity {
 enum Step {
     Identify,
     Auth,
-    /// A `REPLCONF`, which a primary need not know.
+    /// An optional `REPLCONF`, whose error reply is ignored.
     Offer,
     Psync,
 }
@@ -93,7 +93,7 @@ pub(super) enum Outcome {
     Continue(Option<String>),
 }
 
-/// The requests that are left. The first is empty once it is sent.
+/// The remaining handshake requests. The first one's bytes are emptied once it is sent.
 pub(super) struct Handshaking(VecDeque<(Step, Bytes)>);
 
 impl Handshaking {
@@ -157,7 +157,7 @@ fn identified(reply: &[u8]) -> Result<Outcome, String> {
     }
 }
 
-/// The reply is not quoted: it may repeat the password.
+/// Describes a failed `AUTH`. The reply is not quoted, because it may repeat the password.
 fn refused_password(reply: &[u8]) -> String {
     if reply.starts_with(b"-WRONGPASS") {
         "it refuses the password (WRONGPASS): check masterauth and masteruser".into()
@@ -189,7 +189,7 @@ pub(super) fn quoted(reply: &[u8]) -> String {
     format!("\"{}\"", shown.escape_ascii())
 }
 
-/// The length of the first line with its end, behind the newlines by which a busy primary keeps the connection alive.
+/// Skips the keep-alive newlines of a busy primary, and returns the length of the next line including its terminator.
 pub(super) fn first_line(input: &mut BytesMut) -> Result<Option<usize>, String> {
     let newlines = input.iter().take_while(|byte| **byte == b'\n').count();
     input.advance(newlines);
@@ -199,7 +199,7 @@ pub(super) fn first_line(input: &mut BytesMut) -> Result<Option<usize>, String> 
     }
 }
 
-/// A line, or a bulk string with its header.
+/// Removes one complete reply from `input`: a line, or a bulk string with its header.
 fn take_reply(input: &mut BytesMut) -> Result<Option<BytesMut>, String> {
     let Some(mut length) = first_line(input)? else {
         return Ok(None);

@@ -6,7 +6,8 @@
 //!    +--- whatever goes wrong with the connection, from anywhere
 //! ```
 //!
-//! The owner pulls [`Work`] when it can apply it. Until then the bytes wait here, and beyond [`INPUT_BYTES`] in the socket.
+//! The caller polls for [`Work`] when it can apply it. Until then up to [`INPUT_BYTES`] are buffered here, and the rest
+//! stays in the socket.
 
 mod feed;
 mod handshake;
@@ -55,7 +56,7 @@ enum State {
     Resting(Instant),
     Connecting,
     Handshaking(Handshaking),
-    /// The primary prepares the snapshot of this offset.
+    /// The primary is preparing a snapshot at this offset.
     Awaiting(Offset),
     Loading(Offset, Transfer),
     Installing(Progress),
@@ -67,23 +68,23 @@ enum State {
 #[derive(Debug)]
 pub struct Psync {
     state: State,
-    /// What is applied; nothing before the first snapshot and during a later one.
+    /// The applied position. `None` before the first snapshot, and while one is loading.
     position: Option<Offset>,
-    /// Where the primary's former history ended.
+    /// The primary's previous replication ID, and the offset at which it changed.
     former: Option<Offset>,
-    /// The position once the work that was handed out is applied.
+    /// The offset that is reached once the last polled work is applied.
     handed: Option<u64>,
-    /// Up to where the owner has logged what is applied. No more is acknowledged.
+    /// The offset up to which the caller has logged the applied commands. Acknowledgements do not exceed it.
     logged_bytes: u64,
     /// The offset of the last `GETACK`.
     asked_bytes: u64,
     link: LinkId,
-    /// What was received is still applied after the connection has ended.
+    /// Whether the connection is open. Buffered input is still applied after it has closed.
     is_open: bool,
     is_stopping: bool,
-    /// It is known that the other server is no kevy.
+    /// The other server is known to be a Redis or a Valkey.
     is_identified: bool,
-    /// The replica follows a group of kevy servers, so a Redis at the address is a stranger.
+    /// The kevy group that this replica follows. If it is set, a Redis at the address is the wrong server.
     group: Option<Addressee>,
     /// The input holds no complete chunk, request or transaction.
     is_starved: bool,
@@ -100,7 +101,7 @@ pub struct Psync {
 }
 
 impl Psync {
-    /// A machine that connects at once. Unless `is_identified`, it first asks what kind of server is there.
+    /// Creates a state machine that connects at once. Unless `is_identified`, it first sends `INFO` to tell a Redis from a kevy.
     pub fn new(is_identified: bool, rng: Rng, now: Instant) -> Self {
         Self {
             state: State::Resting(now),
@@ -127,7 +128,7 @@ impl Psync {
         }
     }
 
-    /// While there is a group, a server that turns out to be a Redis is not followed.
+    /// Sets the kevy group that this replica follows. While one is set, a server that turns out to be a Redis is refused.
     pub fn set_group(&mut self, group: Option<Addressee>) {
         self.group = group;
     }
@@ -137,7 +138,7 @@ impl Psync {
         link == self.link && matches!(self.state, State::Connecting)
     }
 
-    /// The connection that it [awaits](Self::awaits) was made.
+    /// Starts the handshake on the [awaited](Self::awaits) connection.
     pub fn handle_connected(&mut self, login: &Login<'_>, now: Instant) {
         let handshaking = Handshaking::new(login, self.is_identified, self.position.as_ref());
         (self.state, self.is_open, self.heard_at) = (State::Handshaking(handshaking), true, now);
@@ -155,7 +156,7 @@ impl Psync {
         }
     }
 
-    /// Reads what precedes the snapshot or the stream.
+    /// Consumes the handshake replies, and the snapshot's header if one follows.
     fn read_handshake(&mut self, now: Instant) -> Result<(), String> {
         while let State::Handshaking(handshaking) = &mut self.state {
             match handshaking.advance(&mut self.input)? {
@@ -246,7 +247,7 @@ impl Psync {
         self.is_open.then_some(self.heartbeat_at)
     }
 
-    /// Whether more bytes are welcome.
+    /// Whether the socket should be read now.
     pub fn wants_bytes(&self) -> bool {
         self.is_starved || self.input.len() < INPUT_BYTES
     }
@@ -261,7 +262,7 @@ impl Psync {
         !self.is_starved && matches!(self.state, State::Loading(..) | State::Streaming(_))
     }
 
-    /// The next thing to apply.
+    /// The next snapshot chunk or commands to apply.
     pub fn poll_work(&mut self, now: Instant) -> Option<Work> {
         let work = match &mut self.state {
             State::Loading(offset, transfer) => {
@@ -327,7 +328,7 @@ impl Psync {
         }
     }
 
-    /// Confirms that the owner has applied the work that was handed out last.
+    /// Confirms that the caller has applied the last polled work.
     pub fn applied(&mut self) {
         if let (Some(bytes), Some(position)) = (self.handed.take(), &mut self.position) {
             position.bytes = bytes;
@@ -339,20 +340,20 @@ impl Psync {
         self.position.as_ref().map(|position| position.bytes)
     }
 
-    /// All up to this offset is in the owner's log.
+    /// Records that the caller has logged everything up to this offset.
     pub fn logged(&mut self, bytes: u64) {
         self.is_heartbeat_due |= self.logged_bytes < self.asked_bytes.min(bytes);
         self.logged_bytes = bytes;
     }
 
-    /// The snapshot is in place, if one was waiting for that: the stream goes on.
+    /// Starts streaming after the caller has installed the snapshot. Does nothing in other states.
     pub fn installed(&mut self, now: Instant) {
         if matches!(self.state, State::Installing(_)) {
             self.begin_streaming(now);
         }
     }
 
-    /// The last work cannot be applied. The link stays down until [`Self::restart`].
+    /// Stops the link, because the last work cannot be applied. It stays down until [`Self::restart`].
     pub fn halt(&mut self, reason: String, now: Instant) {
         self.leave(State::Halted, now);
         self.effects.push_back(Effect::Halted(reason.clone()));
@@ -364,18 +365,18 @@ impl Psync {
         (self.position, self.former) = (None, None);
     }
 
-    /// The last work has failed for a reason that may pass. The link is made again, for a new snapshot.
+    /// Reconnects for a full sync, after the last work has failed for a temporary reason.
     pub fn retry(&mut self, reason: String, now: Instant) {
         self.forget_position();
         self.fail(reason, now);
     }
 
-    /// Whether a snapshot has been handed out to its end, and waits for [`Self::installed`].
+    /// Whether the whole snapshot has been polled, and [`Self::installed`] is awaited.
     pub fn is_installing(&self) -> bool {
         matches!(self.state, State::Installing(_))
     }
 
-    /// Reads no more. Whole requests that were received are still handed out.
+    /// Disconnects. Complete requests that were already received can still be polled.
     pub fn stop(&mut self, now: Instant) {
         if matches!(self.state, State::Streaming(_)) {
             self.disconnect();
@@ -385,8 +386,7 @@ impl Psync {
         }
     }
 
-    /// Whether the follower neither connects nor hands anything out, and all that it has handed out
-    /// is logged.
+    /// Whether the link has stopped, and everything that was applied is logged.
     pub fn is_at_rest(&self) -> bool {
         matches!(self.state, State::Stopped | State::Halted)
             && self
@@ -394,7 +394,7 @@ impl Psync {
                 .is_none_or(|bytes| bytes <= self.logged_bytes)
     }
 
-    /// Whether the follower has met something that cannot be applied.
+    /// Whether the link has stopped at data that cannot be applied.
     pub fn is_halted(&self) -> bool {
         matches!(self.state, State::Halted)
     }
@@ -404,7 +404,7 @@ impl Psync {
         self.is_identified
     }
 
-    /// Connects anew, to a Redis or a Valkey. It asks for a snapshot if `anew`, and after a halt.
+    /// Reconnects to a server that is known to be a Redis or a Valkey. Requests a full sync if `anew` is set, or after a halt.
     pub fn restart(&mut self, anew: bool, now: Instant) {
         if anew || self.is_halted() {
             (self.position, self.former) = (None, None);
@@ -445,7 +445,7 @@ impl Psync {
         }
     }
 
-    /// The next thing to do.
+    /// The next action for the caller to perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
@@ -455,7 +455,7 @@ impl Psync {
         let is_due = self.is_open && std::mem::take(&mut self.is_heartbeat_due);
         match (&mut self.state, &self.position) {
             (State::Handshaking(handshaking), _) => handshaking.poll_transmit(),
-            // A primary that has sent everything times out a replica which is still loading, unless it hears from it.
+            // Send a newline while loading, or a primary that has finished sending would time this replica out.
             (State::Loading(..) | State::Installing(_), _) if is_due => {
                 Some(Bytes::from_static(b"\n"))
             }

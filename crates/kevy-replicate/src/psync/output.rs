@@ -1,4 +1,4 @@
-//! What the replica's side asks of its owner.
+//! The outputs of the state machine that follows a Redis.
 
 #[cfg(doc)]
 use super::Psync;
@@ -6,26 +6,26 @@ use crate::LinkId;
 use bytes::Bytes;
 use kevy_proto::resp::RequestBuffer;
 
-/// What the owner has to do with connections, or to tell its operator.
+/// A connection action for the caller to perform, or an event for it to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Make a connection.
     Connect(LinkId),
-    /// Close it.
+    /// Close the connection.
     Disconnect(LinkId),
-    /// The other server is a kevy, whose replicas connect from this port on. This machine has stopped.
+    /// The other server is a kevy, with this first replication port. The state machine has stopped.
     IsKevy(u16),
     /// The primary sends all of its keys.
     FullSync,
-    /// The primary goes on where this replica is.
+    /// The primary continues from this replica's offset.
     PartialSync,
-    /// The link has failed for another reason than the last time. It is made again.
+    /// The link has failed and will be retried. Repeats of the same reason are not reported.
     Failed(String),
     /// The link has stopped for good.
     Halted(String),
 }
 
-/// What the owner has to apply. It confirms with [`Psync::applied`], or calls [`Psync::halt`].
+/// Data for the caller to apply. The caller confirms with [`Psync::applied`], or calls [`Psync::halt`].
 #[derive(Clone, Debug)]
 pub enum Work {
     /// An RDB file begins, which replaces everything.

@@ -1,10 +1,10 @@
-//! What the stores of a primary have written between two cuts, as commands for a Redis.
+//! Encodes each store's recent writes as Redis commands, and merges those of all stores into one transaction.
 
 use bytes::BytesMut;
 use kevy_proto::resp::{Args, Encoder, RespVersion, encode_request};
 use std::ops::Range;
 
-/// How long an `MSET` that stands for several `SET`s may be.
+/// The size at which an `MSET` that merges several `SET`s is ended.
 const RUN_BYTES: usize = 8 * 1024;
 
 /// One store's commands.
@@ -15,9 +15,10 @@ pub struct Segment {
     /// replica far less.
     run: BytesMut,
     run_keys: usize,
-    /// What its last `SELECT` has chosen, unless another store's commands may come in between.
+    /// The database of the last `SELECT`. `None` where another store's commands may be inserted, so that it must be selected again.
     database: Option<u32>,
-    /// The commands on whole databases and on libraries. Every store has the same ones, in the same order.
+    /// The byte ranges of the commands that all stores run together: those on whole databases and on function
+    /// libraries. Every store has the same ones, in the same order.
     barriers: Vec<Range<usize>>,
     has_field_deadlines: bool,
 }
@@ -50,7 +51,7 @@ impl Segment {
         encode_request(command.iter(), &mut self.bytes);
     }
 
-    /// Writes the `SET`s that wait.
+    /// Encodes the pending `SET`s as one `SET` or `MSET`.
     pub(super) fn end_run(&mut self) {
         let keys = std::mem::take(&mut self.run_keys);
         if keys > 0 {
@@ -62,7 +63,7 @@ impl Segment {
         }
     }
 
-    /// Adds a command that all stores run together, and a replica once.
+    /// Adds a command such as `FLUSHDB`, which every store records but a replica must run only once.
     pub fn push_barrier(&mut self, database: u32, command: Args<'_>) {
         self.end_run();
         let start = self.bytes.len();
@@ -72,12 +73,12 @@ impl Segment {
         self.barriers.push(start..self.bytes.len());
     }
 
-    /// How long its commands are.
+    /// The size of the encoded commands.
     pub fn len_bytes(&self) -> usize {
         self.bytes.len() + self.run.len()
     }
 
-    /// Takes its commands, and leaves room for as many.
+    /// Takes the commands, and preallocates a new buffer of the same size, up to `INPUT_BYTES`.
     #[must_use]
     pub fn take(&mut self) -> Self {
         let bytes = BytesMut::with_capacity(self.bytes.len().min(super::INPUT_BYTES));
@@ -94,7 +95,7 @@ impl Segment {
         self.has_field_deadlines
     }
 
-    /// The commands between the previous barrier and the one with this number, or the end of the segment.
+    /// The commands between the previous all-store command and the one with index `barrier`, or the end of the segment.
     fn before(&self, barrier: usize) -> &[u8] {
         let start = barrier
             .checked_sub(1)
@@ -111,7 +112,7 @@ impl Segment {
     }
 }
 
-/// One transaction of the segments of a cut, and `tail` behind it. `None` if their barriers differ.
+/// Merges one segment per store into a `MULTI`/`EXEC` block, followed by `tail`. `None` if their all-store commands differ.
 pub(super) fn transaction(segments: &[Segment], tail: &[u8]) -> Option<Vec<u8>> {
     const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
     const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
@@ -128,6 +129,7 @@ pub(super) fn transaction(segments: &[Segment], tail: &[u8]) -> Option<Vec<u8>> 
     let mut out = Vec::with_capacity(MULTI.len() + length + EXEC.len() + tail.len());
     if length > 0 {
         out.extend_from_slice(MULTI);
+        // Each all-store command is emitted once, after the commands that precede it in any store.
         for (number, barrier) in first.barriers().chain([EXEC]).enumerate() {
             segments
                 .iter()

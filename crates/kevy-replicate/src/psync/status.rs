@@ -4,12 +4,12 @@ use super::{Psync, State};
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// A place in a primary's stream.
+/// A position in a Redis primary's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offset {
     /// The primary's replication ID.
     pub id: String,
-    /// How many bytes precede it.
+    /// The byte offset in the stream.
     pub bytes: u64,
 }
 
@@ -30,13 +30,13 @@ pub struct Status {
     pub state: &'static str,
     /// The position up to which the stream is applied.
     pub position: Option<Offset>,
-    /// Where the primary's former history ended.
+    /// The primary's previous replication ID, and the offset at which it changed.
     pub former: Option<Offset>,
     /// Bytes of the stream that are received and not applied.
     pub unapplied_bytes: u64,
     /// How much of the incoming snapshot is loaded.
     pub progress: Progress,
-    /// How long the primary has said nothing.
+    /// The time since the primary last sent anything.
     pub last_io: Duration,
     /// How long ago the stream last flowed, if it ever did.
     pub down_for: Option<Duration>,

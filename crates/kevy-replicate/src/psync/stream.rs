@@ -1,4 +1,4 @@
-//! The requests that follow the snapshot. A transaction counts, and is handed out, only as a whole.
+//! Parses the command stream that follows the snapshot. A transaction is returned, and advances the offset, only once it is complete.
 
 use super::handshake::quoted;
 use bytes::{Buf, BytesMut};
@@ -57,6 +57,7 @@ impl Stream {
             self.bound(consumed)?;
             input.advance(consumed);
             self.step.bytes += consumed as u64;
+            // Free the buffer that a very large request has grown.
             if input.is_empty() && consumed > super::INPUT_BYTES {
                 *input = BytesMut::new();
             }
@@ -75,7 +76,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes the request that was just decoded.
+    /// Handles the request that was just decoded.
     fn take(&mut self, input: &[u8]) -> Result<(), String> {
         let args = self.decoder.args(input);
         let is = |at, name: &[u8]| args.get(at).is_some_and(|it| it.eq_ignore_ascii_case(name));
@@ -92,7 +93,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Bytes of the transaction that is not whole yet.
+    /// The bytes consumed so far of an incomplete transaction.
     pub(super) fn held_bytes(&self) -> u64 {
         self.step.bytes
     }

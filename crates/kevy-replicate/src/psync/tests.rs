@@ -96,7 +96,7 @@ impl Replica {
 }
 
 #[test]
-fn both_kinds_of_transfer_are_read_in_pieces_of_any_size() {
+fn length_prefixed_and_eof_marked_snapshots_are_read_in_chunks_of_any_size() {
     // The snapshot contains near matches of the EOF mark.
     let file = format!("REDIS{}!{}", &OTHER_ID[..39], &OTHER_ID[..6]);
     let stream = encoded(&["SELECT 1", "PING", "MULTI", "SET a 1", "DEL b", "EXEC"]);
@@ -276,7 +276,7 @@ proptest! {
 }
 
 #[test]
-fn a_replica_of_a_group_does_not_follow_a_redis_at_its_address() {
+fn a_replica_of_a_kevy_group_refuses_a_redis_at_the_upstream_address() {
     let mut replica = Replica::new(false, &LOGIN);
     replica.psync.set_group(Addressee::parse(&[b'7'; 32]));
     replica.receive("-NOAUTH Authentication required.\r\n", 64);

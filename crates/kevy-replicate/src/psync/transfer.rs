@@ -5,7 +5,7 @@ use super::{Progress, Work};
 use bytes::{Buf, BytesMut};
 
 const MARK_BYTES: usize = 40;
-/// The most that is handed out at a time.
+/// The largest snapshot chunk that is returned at a time.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 #[derive(Debug)]

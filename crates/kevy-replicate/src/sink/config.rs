@@ -1,11 +1,11 @@
-//! How a sink is set up.
+//! The configuration of the replica's side of a stream.
 
 use crate::Share;
 use kevy_proto::ids::ShardId;
 use kevy_proto::replication::StreamLimits;
 use std::time::Duration;
 
-/// What a sink needs to know.
+/// The identity, timeouts and limits of a replica.
 #[derive(Clone, Debug)]
 pub struct SinkConfig {
     /// The replica's name: 1 to 64 visible ASCII characters, different for each replica.
@@ -14,11 +14,11 @@ pub struct SinkConfig {
     pub shard: Option<(ShardId, u16)>,
     /// The keys to take from a stream that carries all shards (`single_source`). `None` takes all.
     pub share: Option<Share>,
-    /// Where the replica's clients find it.
+    /// The replica's client port.
     pub port: Option<u16>,
-    /// How long connecting, and then the answer, may take.
+    /// The timeout for connecting, and again for the handshake reply.
     pub handshake_timeout: Duration,
-    /// After how much silence the primary's connection is given up.
+    /// The link is dropped after the primary has been silent for this long.
     pub link_timeout: Duration,
     /// How long heartbeats may announce entries that do not arrive before the link is dropped.
     pub stall_timeout: Duration,
@@ -26,7 +26,7 @@ pub struct SinkConfig {
     pub reconnect_min: Duration,
     /// The longest wait before connecting again.
     pub reconnect_max: Duration,
-    /// How many bytes of entries may wait to be applied before nothing more is to be read.
+    /// Reading pauses once this many bytes of entries are waiting to be applied.
     pub held_bytes: usize,
     /// Size limits for the primary's messages.
     pub limits: StreamLimits,

@@ -1,4 +1,4 @@
-//! What a sink wants done, and what it reports.
+//! The actions and reports that the replica's state machine emits.
 
 use super::{Incoming, PartNotice, Position, TransactionKey};
 use crate::LinkId;
@@ -17,7 +17,7 @@ pub enum SinkEffect {
     Disconnect(LinkId),
     /// The primary accepted the handshake. It continues the stream, or sends a snapshot if `full`.
     Attached {
-        /// What the primary says of its history.
+        /// The primary's replication history.
         history: History,
         /// Whether the state will be replaced.
         full: bool,
@@ -32,15 +32,15 @@ pub enum SinkEffect {
     PartsForgotten,
     /// The buffer of held entries is full: tell [`crate::Together`], which will release some.
     Full,
-    /// A snapshot comes: prepare a new state beside the old one.
+    /// A snapshot begins. Load it separately, and keep the old data for now.
     SnapshotBegin {
         /// The offset of the last entry that the snapshot includes.
         offset: u64,
     },
     /// The next bytes of the snapshot.
     SnapshotChunk(Bytes),
-    /// The snapshot is complete and verified: put it in the place of the old state, rewrite the
-    /// log, then [`super::Sink::installed`]. Nothing else is handed out before that.
+    /// The snapshot is complete and verified. Replace the old data with it, rewrite the log, and call
+    /// [`super::Sink::installed`]. No further effect is returned before that.
     SnapshotEnd(Position),
     /// The snapshot will not be completed: drop the new state, the old one stays.
     SnapshotAbort,
@@ -48,7 +48,7 @@ pub enum SinkEffect {
     Report(SinkReport),
 }
 
-/// What went wrong, or is worth knowing.
+/// A problem or notable event on the link to the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SinkReport {
     /// The primary refused the handshake.
@@ -57,7 +57,7 @@ pub enum SinkReport {
     Lost,
     /// The primary did not answer, or fell silent.
     Silent,
-    /// Heartbeats say that there is more, and nothing comes.
+    /// Heartbeats announce further entries, but none arrive.
     Stalled,
     /// The primary violated the protocol.
     Protocol(StreamFault),
@@ -65,9 +65,9 @@ pub enum SinkReport {
     OutOfPlace,
     /// The primary's epoch is lower than the lowest that this replica accepts.
     Outdated {
-        /// Its epoch.
+        /// The primary's epoch.
         epoch: Epoch,
-        /// The lowest that is followed.
+        /// The lowest accepted epoch.
         floor: Epoch,
     },
     /// The primary has another number of shards.
@@ -79,34 +79,33 @@ pub enum SinkReport {
     },
     /// Entries are missing.
     OffsetGap {
-        /// The offset that was due.
+        /// The expected offset.
         expected: u64,
-        /// The offset that came.
+        /// The received offset.
         got: u64,
     },
-    /// An entry or a heartbeat is of another epoch than the primary's history says.
+    /// The epoch of an entry or a heartbeat contradicts the primary's history.
     EpochMismatch,
-    /// The primary's history is not the one of this state, or has less than is here.
+    /// The primary's history does not contain this replica's position.
     HistoryMismatch,
     /// The entries after the common offset are on an abandoned branch. The snapshot discards them.
     Discarded {
         /// The last common offset.
         common: u64,
-        /// How many entries.
+        /// The number of discarded entries.
         entries: u64,
     },
     /// The snapshot's bytes are not those that were sent.
     SnapshotDamaged,
     /// An entry is malformed or of a newer version.
     Entry(EntryFault),
-    /// Transactions that were applied here are void on the primary.
+    /// The primary has rolled back a transaction that this replica has already applied.
     AppliedIsVoid(TransactionId),
     /// After a crash, the primary rolled back entries that it had already sent.
     AppliedIsSkipped,
-    /// The owner could not apply what it was handed.
+    /// The caller could not apply an entry.
     Doubted,
-    /// A release of transaction parts was cancelled, because other shards lost theirs. The parts
-    /// are requested again.
+    /// Applying a cross-shard transaction was cancelled, because other shards lost their parts of it. The parts are requested again.
     CalledOff,
 }
 

@@ -1,5 +1,5 @@
-//! Received entries that are not applied yet. They wait for a cut, a point that is consistent across shards. In a
-//! stream without cuts only transaction parts wait.
+//! Buffers received entries until they may be applied. With one stream per shard, entries wait for a *cut*: a marker of a point that is
+//! consistent across all streams. In a stream without cuts, only the parts of cross-shard transactions wait.
 
 use crate::share::requests_of;
 use bytes::Bytes;
@@ -11,39 +11,39 @@ use std::collections::VecDeque;
 /// The memory that is counted for each entry in addition to its payload.
 const OVERHEAD_BYTES: usize = 96;
 
-/// An entry that has come.
+/// An entry received from the primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incoming {
-    /// Its offset.
+    /// The entry's offset.
     pub offset: u64,
-    /// The epoch it was written in.
+    /// The election epoch in which the entry was written.
     pub epoch: Epoch,
     /// The entry as the primary logged it. This node logs it unchanged.
     pub payload: Bytes,
-    /// A transaction's part that a later entry declares void: it is logged and counted, but not carried out.
+    /// The entry is part of a transaction that the primary later rolled back. It is logged and counted, but not applied.
     pub void: bool,
 }
 
 impl Incoming {
-    /// What to apply: nothing if the entry is void or has no requests.
+    /// The requests to apply. There are none if the entry was rolled back.
     pub fn requests(&self) -> Requests<'_> {
         requests_of(if self.void { &[] } else { &self.payload })
     }
 }
 
-/// A transaction, unique over all runs of all primaries.
+/// A transaction id that is unique across all runs of all primaries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionKey {
-    /// The branch it was written in.
+    /// The history branch in which the transaction was written.
     pub history: HistoryId,
     /// The transaction's id within that branch.
     pub id: TransactionId,
 }
 
-/// A part, or a cut, that waits for those of the other shards.
+/// One shard's part of a transaction, or a consistency marker (cut), that waits for its counterparts on the other shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartNotice {
-    /// The transaction or cut that the part belongs to.
+    /// The transaction or consistency marker that the part belongs to.
     pub key: TransactionKey,
     /// Its offset in this shard's stream.
     pub offset: u64,
@@ -106,18 +106,18 @@ impl Class {
 pub(super) struct Held {
     queue: VecDeque<Incoming>,
     bytes: usize,
-    /// Parts or cuts that wait, by their offsets.
+    /// The transaction parts and consistency markers that wait for other shards, with their offsets.
     blocked: VecDeque<(u64, TransactionKey)>,
-    /// In a stream with cuts: up to here entries may be applied.
+    /// The last offset that may be applied. Set only in a stream with consistency markers (cuts).
     released: Option<u64>,
-    /// The last entry that has come.
+    /// The offset of the last received entry.
     pub(super) received: u64,
     pub(super) generation: u64,
-    /// Transaction parts up to this offset are promised to a release on several shards, so they survive a disconnect.
+    /// This shard has promised to apply the transaction parts up to this offset together with other shards, so they survive a disconnect.
     promised: Option<u64>,
     /// The owner was told that the buffer is full.
     pub(super) full_reported: bool,
-    /// The primary is gone. The cuts that it has sent can be applied until the next connection is due.
+    /// The primary has disconnected. Entries up to its last consistency marker may still be applied until the next connection attempt.
     pub(super) is_draining: bool,
 }
 
@@ -132,7 +132,7 @@ impl Held {
         };
     }
 
-    /// Sets whether the stream of a new connection carries cuts.
+    /// Sets whether a new connection's stream has cuts, which mark points that are consistent across shards.
     pub(super) fn expect_cuts(&mut self, has_cuts: bool) {
         self.released = has_cuts.then(|| self.released_to());
     }
@@ -141,7 +141,7 @@ impl Held {
         self.released.is_some()
     }
 
-    /// Records a cut after all entries received so far. Returns whether entries wait for it.
+    /// Records a consistency marker after all entries received so far. Returns whether entries wait for it.
     pub(super) fn push_cut(&mut self, key: TransactionKey) -> bool {
         let waits = self.released_to() < self.received;
         if waits
@@ -155,7 +155,7 @@ impl Held {
         waits
     }
 
-    /// Whether nothing can leave before a cut comes.
+    /// Whether no buffered entry can be applied until the next consistency marker arrives.
     pub(super) fn lacks_cut(&self) -> bool {
         self.blocked.is_empty()
             && self
@@ -183,7 +183,7 @@ impl Held {
         self.released.unwrap_or_else(before_part)
     }
 
-    /// Takes the next entry, if it is released.
+    /// Takes the next entry, unless it still waits for other shards.
     pub(super) fn pop(&mut self) -> Option<Incoming> {
         let released = self.released_to();
         let entry = self.queue.pop_front_if(|entry| entry.offset <= released)?;
@@ -191,7 +191,7 @@ impl Held {
         Some(entry)
     }
 
-    /// Keeps parts up to here until they are released or forgotten.
+    /// Keeps the transaction parts up to `up_to` across a disconnect, until they are applied or cancelled.
     pub(super) fn promise(&mut self, up_to: u64) {
         self.promised = Some(up_to);
     }
@@ -222,8 +222,7 @@ impl Held {
         Some(key)
     }
 
-    /// Forgets what may not be applied yet, and was not promised. Returns whether there was a part
-    /// that other shards know of.
+    /// Drops the entries that still wait for other shards, except the promised ones. Returns whether the other shards must be told.
     pub(super) fn drop_unreleased(&mut self) -> bool {
         let kept = self.released_to().max(self.promised.unwrap_or(0));
         while let Some(entry) = self.queue.pop_back_if(|entry| entry.offset > kept) {

@@ -12,7 +12,7 @@ use kevy_proto::replication::{
 };
 use kevy_proto::time::Instant;
 
-/// How many bytes of entries may come without a cut. Then a snapshot is asked for.
+/// A full sync is requested if this many bytes of entries arrive without a consistency marker (cut).
 const UNCUT_BYTES: u64 = 4 << 30;
 
 /// A snapshot on its way.
@@ -24,7 +24,7 @@ pub(super) struct Loading {
 }
 
 impl Sink {
-    /// Bytes have come from the primary.
+    /// Handles bytes received from the primary.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         if link != self.link || !self.is_open() || bytes.is_empty() {
             return;
@@ -101,7 +101,7 @@ impl Sink {
         }
     }
 
-    /// Whether the primary's terms are acceptable. If they are not, the link is dropped.
+    /// Whether the epoch and shard count in the primary's handshake reply are acceptable. If not, the link is dropped.
     fn fits(&mut self, terms: &Terms, now: Instant) -> bool {
         let is_outdated =
             self.upstream_filter.catch_up.is_none() && terms.epoch < self.upstream_filter.floor;
@@ -214,6 +214,7 @@ impl Sink {
         if last == self.held.received {
             self.progress_at = now;
         }
+        // The replica counts as up to date as of this heartbeat once it has applied `last`, which may happen later.
         let applied = self.acknowledged();
         if applied >= last && self.installing.is_none() {
             self.fresh_at = Some(now);
@@ -252,7 +253,7 @@ impl Sink {
         self.hold(entry, branch_id.unwrap_or(HistoryId(0)), now);
     }
 
-    /// The history of what comes: that of a snapshot which is being put in place, if there is one.
+    /// The history that incoming entries belong to. While a snapshot is being installed, that is the snapshot's history.
     pub(super) fn stream_history(&self) -> Option<&History> {
         let position = self.installing.as_ref().or(self.position.as_ref());
         position.map(|position| &position.history)

@@ -7,9 +7,9 @@
 //!    +--- whatever goes wrong, from anywhere
 //! ```
 //!
-//! What is applied is always the state of one history at one offset: entries are taken only in order and of the epoch that
-//! the history says; a snapshot replaces everything, at once and only when it is complete. Whatever cannot be true ends the
-//! connection; whatever puts the common history in doubt asks for a snapshot.
+//! The applied data is always the state of one history at one offset. Entries are accepted only in order, and with the
+//! epoch that the history prescribes. A snapshot replaces everything atomically, once it is complete. A protocol
+//! violation closes the connection, and any doubt about the common history forces a full sync.
 
 mod compat;
 mod config;
@@ -72,11 +72,11 @@ pub struct Sink {
     state: State,
     /// The applied position; `None` if the state needs a full sync.
     position: Option<Position>,
-    /// The position of a snapshot that the owner puts in place.
+    /// The position of the snapshot that the caller is installing.
     installing: Option<Position>,
     /// The owner has been told to install that snapshot.
     end_handed: bool,
-    /// The last entry that was given out to be applied.
+    /// The offset of the last entry that was returned to the caller to apply.
     handed: u64,
     held: Held,
     durable: Option<u64>,
@@ -91,7 +91,7 @@ pub struct Sink {
     ack_at: Instant,
     heard_at: Instant,
     progress_at: Instant,
-    /// What the primary had according to its last heartbeat.
+    /// The primary's last known offset.
     primary_last: u64,
     /// The primary's client port.
     primary_port: Option<u16>,
@@ -104,8 +104,8 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// A sink that connects at once. `position`: what the shard's state is; offset 0 for an empty key space, `None` if it is
-    /// of no known history and is to be replaced. `rng` spreads reconnections.
+    /// Creates a sink that connects at once. `position` is that of the local data: offset 0 for an empty keyspace, or
+    /// `None` to force a full sync. `rng` adds jitter to reconnects.
     pub fn new(config: SinkConfig, position: Option<Position>, rng: Rng, now: Instant) -> Self {
         let mut held = Held::default();
         let offset = position.as_ref().map_or(0, |position| position.offset);
@@ -142,7 +142,7 @@ impl Sink {
         }
     }
 
-    /// What is to be done next, in order.
+    /// The next action for the caller to perform.
     pub fn poll_effect(&mut self) -> Option<SinkEffect> {
         if self.end_handed {
             return None;
@@ -161,7 +161,7 @@ impl Sink {
         self.handshaking.is_some() || self.ack_due
     }
 
-    /// The next bytes for the primary; to be asked when effects are drained.
+    /// The next bytes to send to the primary. Call it after draining the effects.
     pub fn poll_transmit(&mut self) -> Option<Bytes> {
         if let Some(handshaking) = self.handshaking.take() {
             return Some(handshaking);
@@ -185,13 +185,13 @@ impl Sink {
         self.ack_due |= !withholds && matches!(self.state, State::Streaming);
     }
 
-    /// No entry behind `offset` is acknowledged: it is applied, but not in the owner's log yet.
+    /// Limits acknowledgements to `offset`, because later entries are not in the caller's log yet.
     pub fn limit_acks(&mut self, offset: u64) {
         self.ack_due |= offset > self.ack_limit && matches!(self.state, State::Streaming);
         self.ack_limit = offset;
     }
 
-    /// What may be told to the primary of this connection: nothing while a snapshot is to replace what is here.
+    /// The offset that may be acknowledged to the primary. It is 0 during a full sync.
     fn acknowledged(&self) -> u64 {
         match (&self.state, &self.position) {
             (State::Streaming, Some(position)) if self.installing.is_none() => position.offset,
@@ -199,7 +199,7 @@ impl Sink {
         }
     }
 
-    /// Whether bytes are to be read from the connection. If not, enough waits to be applied.
+    /// Whether the connection should be read. False while too much is waiting to be applied.
     pub fn wants_bytes(&self) -> bool {
         !self.end_handed
             && !self.held.has_promised()
@@ -250,7 +250,7 @@ impl Sink {
         }
     }
 
-    /// Whether all released entries are applied. Only then is the next handshake's offset known.
+    /// Whether all buffered entries are applied. Only then is the next handshake's offset known.
     fn is_settled(&self) -> bool {
         let applied = self.position.as_ref().map(|position| position.offset);
         self.installing.is_none()
@@ -267,7 +267,7 @@ impl Sink {
 
     fn keep_alive(&mut self, now: Instant) {
         if !self.wants_bytes() || self.installing.is_some() {
-            // This replica is busy or not reading, so the primary must not time out.
+            // This replica is busy or has stopped reading, so the primary's silence does not count as a timeout.
             (self.heard_at, self.progress_at) = (now, now);
         }
         if self.heard_at + self.config.link_timeout <= now {
@@ -282,7 +282,7 @@ impl Sink {
         }
     }
 
-    /// The connection is made: the handshake goes out.
+    /// Queues the handshake on a new connection.
     pub fn handle_connected(&mut self, link: LinkId, now: Instant) {
         if link != self.link || !matches!(self.state, State::Connecting { .. }) {
             return;
@@ -324,7 +324,7 @@ impl Sink {
         }
     }
 
-    /// Gives the connection up, for a reason.
+    /// Reports `why`, closes the connection, and schedules a reconnect.
     fn lose(&mut self, why: SinkReport, now: Instant) {
         self.report(why);
         self.effects.push_back(SinkEffect::Disconnect(self.link));
@@ -374,12 +374,12 @@ impl Sink {
         self.upstream_filter
     }
 
-    /// Whether the sink follows nobody.
+    /// Whether the sink has stopped replicating.
     pub fn is_stopped(&self) -> bool {
         matches!(self.state, State::Stopped)
     }
 
-    /// The primary is elsewhere now: connects anew, at once.
+    /// Reconnects immediately, because the primary's address has changed.
     pub fn retarget(&mut self, now: Instant) {
         if !matches!(self.state, State::Stopped | State::Resting { .. }) {
             self.effects.push_back(SinkEffect::Disconnect(self.link));
@@ -388,7 +388,7 @@ impl Sink {
         self.leave(State::Resting { until: now });
     }
 
-    /// Stops replicating. Released entries are still given out; then [`Sink::position`] is final.
+    /// Stops replicating. Entries that are ready to apply are still returned, and after them [`Sink::position`] is final.
     pub fn stop(&mut self) {
         if !matches!(self.state, State::Stopped | State::Resting { .. }) {
             self.effects.push_back(SinkEffect::Disconnect(self.link));
@@ -396,7 +396,7 @@ impl Sink {
         self.leave(State::Stopped);
     }
 
-    /// The entry at `offset`, and all before it, are applied: readers see them.
+    /// Records that all entries up to `offset` are applied and visible to readers.
     pub fn applied(&mut self, offset: u64) {
         debug_assert!(
             offset <= self.handed,
@@ -405,7 +405,7 @@ impl Sink {
         let Some(position) = &mut self.position else {
             return;
         };
-        // Beyond the limit an acknowledgement would repeat the last one; it is due when the limit moves.
+        // Past `ack_limit` a new acknowledgement would repeat the last one, so it waits until the limit advances.
         let is_news = std::mem::replace(&mut position.offset, offset) < self.ack_limit;
         if let Some((_, at)) = self.mark.take_if(|(mark, _)| *mark <= offset) {
             self.fresh_at = self.fresh_at.max(Some(at));
@@ -419,7 +419,7 @@ impl Sink {
         self.durable = Some(offset);
     }
 
-    /// The snapshot is in place of the old state.
+    /// Resumes streaming after the caller has replaced the old data with the snapshot.
     pub fn installed(&mut self, now: Instant) {
         let Some(position) = self.installing.take() else {
             return;
@@ -441,7 +441,7 @@ impl Sink {
         self.distrust(SinkReport::Doubted, now);
     }
 
-    /// The snapshot that is complete cannot be put in place: the old state stays, and is to be replaced.
+    /// Rejects a complete snapshot that the caller cannot install. The old data stays, and another full sync is requested.
     pub fn refuse_snapshot(&mut self, now: Instant) {
         self.installing = None;
         self.end_handed = false;

@@ -12,7 +12,7 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// After how much silence another primary is looked for. The connection is given up later.
+/// After this much silence the replica starts to look for another primary. The link itself times out later.
 const SUSPECT_AFTER: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -22,13 +22,13 @@ pub(super) struct Pushes {
     publications: VecDeque<(HistoryId, Publications)>,
     bytes: usize,
     dropped: usize,
-    /// What the upstream has said last of its cluster, until it is taken.
+    /// The latest member list from the upstream, until the finder takes it.
     pub(super) members: Option<Members>,
     /// The identity that the upstream announced on this connection.
     group: Option<Addressee>,
     /// The upstream has said on this connection that it is not the primary, or has no lease.
     is_fenced: bool,
-    /// The upstream has said that this connection carries cuts.
+    /// The upstream has announced that this connection carries consistency markers (cuts).
     pub(super) is_ordered: bool,
 }
 
@@ -61,13 +61,13 @@ impl Sink {
         self.pushes.wanted = capabilities;
     }
 
-    /// Names the member that it expects, from the next handshake on.
+    /// Sets the identity that the upstream must have, from the next handshake on.
     pub fn set_addressee(&mut self, addressee: Option<Addressee>) {
         self.pushes.wanted.addressee = addressee;
     }
 
-    /// Why an outside replica must not follow the server that answers it. The check is made here too, because earlier releases
-    /// accept any handshake.
+    /// The error if the upstream is not in the group that this non-member replica follows. The replica checks this too,
+    /// because earlier releases accept any handshake.
     pub(super) fn stranger(&self) -> Option<String> {
         let wanted = self.pushes.wanted;
         stranger(
@@ -109,18 +109,18 @@ impl Sink {
         Ok(true)
     }
 
-    /// What the upstream has said of its cluster since the last call.
+    /// The member list that the upstream has sent since the last call, if any.
     pub(crate) fn take_members(&mut self) -> Option<Members> {
         self.pushes.members.take()
     }
 
-    /// Whether the upstream has accepted this replica, is heard, and may write.
+    /// Whether the upstream has accepted this replica, has sent something recently, and may accept writes.
     pub(crate) fn has_primary(&self, now: Instant) -> bool {
         let status = self.status(now);
         (status.up || status.syncing) && !self.pushes.is_fenced && status.last_io < SUSPECT_AFTER
     }
 
-    /// The upstream is another node from now on: what the last one has said of itself is void.
+    /// Forgets the identity, member list and port of the previous upstream.
     pub fn forget_upstream(&mut self) {
         (self.pushes.members, self.pushes.group, self.primary_port) = (None, None, None);
     }
@@ -130,8 +130,8 @@ impl Sink {
         tip.map(|tip| tip.id)
     }
 
-    /// The next publications, once `is_shown` says that readers see these offsets of this branch, one for each of the primary's
-    /// streams. Those of a branch that was left are dropped: the writes before them may never come.
+    /// The next pub/sub messages, once `is_shown` confirms that the preceding writes are readable. It gets their history branch and one
+    /// offset per stream. Messages of an abandoned branch are dropped, since their writes may never arrive.
     pub fn poll_publications(
         &mut self,
         mut is_shown: impl FnMut(HistoryId, &[u64]) -> bool,
@@ -148,12 +148,12 @@ impl Sink {
         }
     }
 
-    /// How many messages were dropped since the last call, because [`PUBLICATION_BYTES`] waited already.
+    /// How many messages were dropped since the last call, because the buffer had reached [`PUBLICATION_BYTES`].
     pub fn take_dropped_publications(&mut self) -> usize {
         std::mem::take(&mut self.pushes.dropped)
     }
 
-    /// The newest branch that is followed, and the last entry that is applied.
+    /// The id of the newest history branch, and the applied offset.
     pub fn applied_in_branch(&self) -> Option<(HistoryId, u64)> {
         let position = self.position.as_ref()?;
         Some((position.history.tip()?.id, position.offset))

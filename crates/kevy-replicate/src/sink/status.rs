@@ -13,17 +13,17 @@ pub struct SinkStatus {
     pub up: bool,
     /// Whether the state is being replaced (`master_sync_in_progress`).
     pub syncing: bool,
-    /// How long the primary has said nothing (`master_last_io_seconds_ago`).
+    /// The time since the primary last sent anything (`master_last_io_seconds_ago`).
     pub last_io: Duration,
     /// The last entry that is applied.
     pub offset: u64,
-    /// How many entries the primary is known to have beyond it (`slave_lag_frames`).
+    /// How many entries the primary is known to have after `offset` (`slave_lag_frames`).
     pub lag_frames: u64,
-    /// The port of the primary's clients, if it said so.
+    /// The primary's client port, if it has announced one.
     pub primary_port: Option<u16>,
     /// How many bytes of entries wait to be applied.
     pub held_bytes: usize,
-    /// How many entries came that were here already.
+    /// The number of entries that were received twice.
     pub duplicates: u64,
 }
 

@@ -1,21 +1,22 @@
-//! Where the primary's cuts lie in this stream (decision 0021).
+//! Tracks *cuts*: markers of points that are consistent across the streams of all shards (decision 0021).
 
 use super::link::Link;
 use super::{Role, Source};
 use kevy_proto::replication::CutRange;
 
 impl Source {
-    /// The owner promises to answer [`Source::needs_cut`] with [`Source::cut`]. Replicas that understand cuts get no entry before a cut follows it.
+    /// Enables consistency markers (cuts). The caller must then call [`Source::cut`] whenever [`Source::needs_cut`] is
+    /// true, because replicas that support them get an entry only once a marker follows it.
     pub fn offer_cuts(&mut self) {
         self.offers_cuts = true;
     }
 
-    /// Whether the source leads, and has cuts.
+    /// Whether this node is a primary and emits consistency markers.
     pub fn makes_cuts(&self) -> bool {
         self.offers_cuts && matches!(self.role, Role::Leads)
     }
 
-    /// Whether the last entry is not followed by a cut yet.
+    /// Whether no consistency marker follows the last entry yet.
     pub fn needs_cut(&self) -> bool {
         self.makes_cuts()
             && self
@@ -24,12 +25,12 @@ impl Source {
                 .is_none_or(|cut| cut.offset < self.last_offset())
     }
 
-    /// Whether some replica is sent cuts.
+    /// Whether any replica receives consistency markers.
     pub fn has_ordered_replicas(&self) -> bool {
         self.links.values().any(|link| link.next_cut.is_some())
     }
 
-    /// The cut with this number lies behind the last entry. All shards are told the same numbers, in ascending order.
+    /// Places consistency marker `number` after the last entry. All shards must be given the same numbers, in ascending order.
     pub fn cut(&mut self, number: u64) {
         if !self.makes_cuts() {
             return;
@@ -47,7 +48,7 @@ impl Source {
         }
     }
 
-    /// The last entry that a live connection may get now, and the cuts to send behind it.
+    /// The last offset that may be sent to a streaming replica now, and the consistency markers to send after it.
     pub(super) fn next_stretch(&self, link: &Link) -> (u64, Option<CutRange>) {
         let sendable = self.sendable_offset();
         let Some(number) = link.next_cut else {

@@ -32,7 +32,7 @@ impl Source {
         2 * self.config.max_replicas + 8
     }
 
-    /// A connection is gone, whoever closed it.
+    /// Handles a connection that either side has closed.
     pub fn handle_closed(&mut self, link: LinkId, now: Instant) {
         let Some(gone) = self.links.remove(&link) else {
             return;
@@ -48,7 +48,7 @@ impl Source {
         }
     }
 
-    /// Bytes have come from a replica.
+    /// Handles bytes received from a replica.
     pub fn handle_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         let Some(open) = self.links.get_mut(&link) else {
             return;
@@ -116,12 +116,12 @@ impl Source {
         }
     }
 
-    /// While there are keys in other databases than 0, a replica that cannot apply them is refused.
+    /// Sets whether there are keys outside database 0. While there are, replicas that cannot apply them are refused.
     pub fn set_has_databases(&mut self, has_databases: bool) {
         self.has_databases = has_databases;
     }
 
-    /// A replica asks for the stream.
+    /// Handles a replica's `REPLICATE`: refuses it, continues the stream, or schedules a full sync.
     pub fn handle_handshake(&mut self, link: LinkId, handshake: &Handshake, now: Instant) {
         let greets = |open: &Link| matches!(open.state, LinkState::Handshaking);
         if !self.links.get(&link).is_some_and(greets) {
@@ -152,6 +152,7 @@ impl Source {
         };
         let found = self.judge(view, handshake);
         let is_mutant = cfg!(feature = "mutations") && self.config.ignores_epochs;
+        // A partial resync needs both a common history and every entry after the replica's offset.
         let continues = !handshake.full
             && (found == Continuity::Continues || is_mutant)
             && (self.first_offset().saturating_sub(1)..=self.last_offset())
@@ -180,7 +181,7 @@ impl Source {
         }
     }
 
-    /// Returns the view that the connection gets, or the text of its refusal.
+    /// Validates a handshake. Returns the shard whose keys the connection gets (`None` for all keys), or the error text.
     fn admit(&mut self, link: LinkId, handshake: &Handshake) -> Result<Option<Share>, String> {
         self.admit_by_role(handshake)?;
         if handshake.version > VERSION {
@@ -293,10 +294,10 @@ impl Source {
         });
     }
 
-    /// A replica says what it has applied, and what of that is durable.
+    /// Handles `REPLCONF ACK`, with the replica's applied and durable offsets.
     ///
-    /// It counts if it can be true: never more than what was handed to this very connection. While a snapshot is under way
-    /// it only says that the replica is there.
+    /// An offset beyond what this connection was sent closes it. During a full sync an acknowledgement only shows that
+    /// the replica is alive.
     pub fn handle_ack(&mut self, link: LinkId, offset: u64, durable: Option<u64>, now: Instant) {
         let last = self.last_offset();
         let Some(open) = self.links.get_mut(&link) else {

@@ -19,11 +19,11 @@ const REQUEST_LIMITS: Limits = Limits {
     header_bytes: 64,
 };
 
-/// A connection, named by the owner; never used twice.
+/// The id of a connection. The caller assigns it, and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// Where a connection stands.
+/// The protocol state of a replica's connection.
 #[derive(Debug)]
 pub(super) enum LinkState {
     /// The replica has not sent its handshake yet.
@@ -33,7 +33,7 @@ pub(super) enum LinkState {
         /// Whether the full sync was announced to the replica.
         announced: bool,
     },
-    /// The owner hands over a snapshot.
+    /// A snapshot is being sent.
     Loading {
         /// The offset of the last entry that the snapshot includes.
         offset: u64,
@@ -42,14 +42,14 @@ pub(super) enum LinkState {
     },
     /// The replica gets entries as they are written.
     Live,
-    /// The connection is about to be closed: nothing it says counts any more.
+    /// The connection is about to be closed, and its input is ignored.
     Closing,
 }
 
 /// Why a connection is to be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// Its handshake was refused; the reason is on its way to it.
+    /// The handshake was refused. The error reply is queued for the replica.
     Refused,
     /// The replica violated the protocol.
     Protocol,
@@ -59,9 +59,9 @@ pub enum CloseReason {
     Silent,
     /// The same replica has connected again.
     Replaced,
-    /// This node began to write, or stopped: whoever follows must ask again.
+    /// This node became or ceased to be a primary, so its replicas must repeat the handshake.
     HistoryChanged,
-    /// Snapshots took longer than the backlog lasted, several times in a row.
+    /// The backlog overflowed during several full syncs in a row.
     SnapshotsOutrun,
     /// The owner could not make a snapshot.
     SnapshotFailed,
@@ -89,34 +89,34 @@ impl fmt::Display for CloseReason {
 pub(super) struct Link {
     pub(super) peer: String,
     pub(super) state: LinkState,
-    /// The shard whose listener accepted it, if the node offers views.
+    /// The shard whose port accepted the connection, if the node offers a stream of each shard's keys.
     pub(super) listener: Option<Share>,
-    /// The shard whose keys it gets; none for the whole stream.
+    /// The shard whose keys the connection gets. `None` for all keys.
     pub(super) view: Option<Share>,
-    /// The replica's slot, once it has said its name.
+    /// The key of the replica's record, once its handshake has named it.
     pub(super) replica: Option<SlotKey>,
     /// The first entry that has not been handed to the connection.
     pub(super) next: u64,
-    /// The next cut to send, if the replica gets cuts.
+    /// The number of the next consistency marker to send, if the replica receives them.
     pub(super) next_cut: Option<u64>,
-    /// Entries from `next` on that the owner has read from its log. The owner bounds them by how far it reads ahead.
+    /// Entries from `next` on that the caller has read back from disk. The caller's read-ahead bounds them.
     pub(super) supplied: Backlog,
     pub(super) input: BytesMut,
     pub(super) decoder: Decoder,
-    /// What has been handed to the connection and not been taken: a bounded batch, an entry, or chunks of a snapshot.
+    /// Output that has not been polled yet: a bounded batch of entries, one large entry, or snapshot chunks.
     pub(super) outgoing: VecDeque<Bytes>,
     pub(super) outgoing_bytes: usize,
     /// When the replica last said something.
     pub(super) heard_at: Instant,
     pub(super) heartbeat_at: Instant,
-    /// A heartbeat is due; on a connection that takes nothing they do not pile up.
+    /// A heartbeat must be sent. It is a flag, so that heartbeats do not pile up on a stalled connection.
     pub(super) is_heartbeat_due: bool,
     pub(super) snapshot_attempts: u32,
     /// The snapshot bytes sent. Set from the start of a full sync until the replica has caught up.
     pub(super) synced_bytes: Option<usize>,
     /// The replica has been silent since it fell out of the backlog. It may be hung, so the backlog does not grow for it.
     pub(super) is_suspect: bool,
-    /// How many heartbeats have been due since it last took bytes.
+    /// The number of heartbeat intervals since the connection last accepted bytes.
     pub(super) stalled_beats: u32,
     pub(super) capabilities: Capabilities,
     pub(super) publications: Unsent,

@@ -1,25 +1,26 @@
-//! Entries that have left the memory, and that the owner reads back from its log.
+//! Serves entries that are no longer in memory, and that the caller reads back from its log.
 //!
-//! The owner says how far back the log reaches, and supplies the entries that connections want. If it cannot read one, it says
-//! that the log begins behind it, and the connection falls out of the backlog as usual.
+//! The caller reports how far back its log reaches, and supplies the entries that connections need. If it cannot read
+//! an entry, it reports that the log starts after it, and the replica gets a full sync as usual.
 
 use super::Source;
 use super::link::{Link, LinkId, LinkState};
 use bytes::Bytes;
 use kevy_proto::replication::Epoch;
 
-/// What the owner's log holds.
+/// The entries that the caller's log on disk can supply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Logged {
     /// The log has all entries from this offset on.
     pub first: u64,
-    /// The log keeps some of them only because of [`Source::sync_reserve`].
+    /// The log exceeds the backlog size to keep entries for a full sync ([`Source::sync_reserve`]).
     pub uses_reserve: bool,
 }
 
 #[doc(hidden)]
 impl Source {
-    /// Says what the log holds. While it holds anything, it also keeps the reserve for full syncs, and the memory does not.
+    /// Sets which entries the log can supply. While this is set, the extra entries that full syncs need are kept in the
+    /// log and not in memory.
     #[inline]
     pub fn set_logged(&mut self, logged: Option<Logged>) {
         if std::mem::replace(&mut self.logged, logged) != logged {
@@ -40,7 +41,7 @@ impl Source {
         link.is_some_and(|link| self.is_behind_memory(link))
     }
 
-    /// The connections that have less than `ahead_bytes` of entries from the log and need more, with the offset that each wants.
+    /// The connections that need entries from the log and have less than `ahead_bytes` buffered, each with the next offset that it needs.
     pub fn wanted_entries(&self, ahead_bytes: usize) -> impl Iterator<Item = (LinkId, u64)> {
         let wanting = self.links.iter().filter(move |(_, link)| {
             self.is_behind_memory(link)
@@ -50,7 +51,7 @@ impl Source {
         wanting.map(|(id, link)| (*id, link.first_unsupplied()))
     }
 
-    /// Hands a connection an entry of the log. Any but the next one that it lacks is ignored.
+    /// Gives a connection an entry that was read from the log. It is ignored unless it is the next one that the connection needs.
     pub fn supply(&mut self, id: LinkId, offset: u64, payload: Bytes) {
         if let Some(link) = self.links.get_mut(&id)
             && matches!(link.state, LinkState::Live)

@@ -1,4 +1,4 @@
-//! What a member of a cluster that elects tells replicas outside of it, so that they find the next primary.
+//! Sends the group's identity and member list to non-member replicas, so that they can find the next primary.
 
 use super::Source;
 use super::link::LinkId;
@@ -7,7 +7,7 @@ use kevy_proto::group::Addressee;
 use kevy_proto::replication::{Members, push_group};
 
 impl Source {
-    /// Says who this node is. A replica that expects somebody else is refused. Those that came before the group had an id hear of it.
+    /// Sets this node's identity, and announces a change to connected replicas. A replica that expects another identity is refused.
     pub fn set_identity(&mut self, identity: Option<Addressee>) {
         if std::mem::replace(&mut self.identity, identity) != identity {
             let accepted = self.links.iter().filter(|(_, link)| link.is_accepted());
@@ -17,7 +17,8 @@ impl Source {
         }
     }
 
-    /// Tells an outside replica whom to expect: any member if they elect, else this one, whose keys are not the others'.
+    /// Tells a non-member replica which identity to expect from now on. With elections any member of the group will do.
+    /// With scopes it must be this member, because the others have different keys.
     pub(super) fn tell_group(&mut self, id: LinkId) {
         let link = self
             .links
@@ -33,7 +34,7 @@ impl Source {
         }
     }
 
-    /// Takes what this member knows now. Replicas that have asked for it hear of a change.
+    /// Updates the member list. A change is sent to the replicas that have requested the list.
     pub fn set_members(&mut self, members: Members) {
         if self.members.as_ref() != Some(&members) {
             self.members = Some(members);
@@ -43,7 +44,7 @@ impl Source {
         }
     }
 
-    /// Hands a connection the members, if this node is one.
+    /// Queues the member list for a connection, if this node is a member.
     pub(super) fn tell_members(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else {
             return;

@@ -8,8 +8,8 @@
 //!     +--------------------------------------------------------------> live
 //! ```
 //!
-//! Nothing is copied for a replica but what is being sent at the moment: a replica that takes nothing costs nothing, and when
-//! the backlog has moved past it, it begins anew with a snapshot.
+//! Only the bytes that are being sent are copied for a replica, so a stalled replica costs no further memory. Once the
+//! backlog has dropped its next entry, it gets a full sync.
 
 mod cuts;
 mod handshake;
@@ -46,22 +46,22 @@ pub const HEARTBEAT: Duration = Duration::from_secs(1);
 /// How long a connection may take to send its handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a source needs to know.
+/// The configuration of the primary's side of a stream.
 #[derive(Clone, Debug)]
 pub struct SourceConfig {
-    /// Whose stream it is.
+    /// The shard that the stream belongs to.
     pub shard: ShardId,
     /// How many shards there are.
     pub shards: u16,
-    /// Where its clients find the primary.
+    /// The primary's client port.
     pub port: Option<u16>,
     /// How many bytes of entries are kept in memory.
     pub backlog_bytes: usize,
     /// How long the name of a replica that went away is remembered (`reconnect_window_ms`).
     pub reconnect_window: Duration,
-    /// After how much silence a replica's connection is given up (`repl_timeout`).
+    /// A replica is disconnected after it has been silent for this long (`repl_timeout`).
     pub link_timeout: Duration,
-    /// The most replicas, gone ones that are remembered included.
+    /// The maximum number of replicas, including disconnected ones that are still remembered.
     pub max_replicas: usize,
     /// An injected bug (feature `mutations`): handshakes compare only offsets.
     #[doc(hidden)]
@@ -84,10 +84,10 @@ impl SourceConfig {
     }
 }
 
-/// What happened, for the log, for metrics, and for the owner to act on.
+/// An event for the caller to log, count or act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceEvent {
-    /// Send what [`Source::poll_transmit`] still gives for it, then close the connection.
+    /// Send the remaining output of [`Source::poll_transmit`], then close the connection.
     Close {
         /// The connection to close.
         link: LinkId,
@@ -105,8 +105,8 @@ pub enum SourceEvent {
         /// Whether the replica continues from there; else it gets a snapshot.
         continues: bool,
     },
-    /// What a replica has beyond the common offset was written by a primary that was deposed or has forgotten it. It will be
-    /// discarded.
+    /// A replica has diverged: its entries after the common offset come from a primary that was deposed, or that lost
+    /// them in a crash. They will be discarded.
     Forked {
         /// The replica's name.
         replica: String,
@@ -119,18 +119,17 @@ pub enum SourceEvent {
     FellOut {
         /// The replica's name.
         replica: String,
-        /// How many entries had not been handed to its connection.
+        /// The number of entries that had not been sent to the replica.
         lag_entries: u64,
     },
-    /// The backlog dropped entries that follow the snapshot before it was sent. It must start
-    /// again.
+    /// The backlog dropped entries that follow a snapshot while that was still being sent. The full sync must restart.
     SnapshotOutrun {
-        /// The connection it was for.
+        /// The replica's connection.
         link: LinkId,
         /// The replica's name.
         replica: String,
     },
-    /// A replica acknowledged more than before: look again at what waits for it.
+    /// A replica's acknowledged offset has advanced, so waiting clients should be checked again.
     Acknowledged,
     /// A replica's connection is gone.
     Detached {
@@ -140,7 +139,7 @@ pub enum SourceEvent {
 }
 
 impl SourceEvent {
-    /// Whether an operator should look at it.
+    /// Whether the event should be logged as a warning.
     pub fn is_warning(&self) -> bool {
         match self {
             Self::Close { reason, .. } => {
@@ -198,7 +197,7 @@ impl fmt::Display for SourceEvent {
     }
 }
 
-/// The primary's side of one shard's stream; on a replica, what is ready to become one.
+/// The primary's side of one shard's stream. A replica has one too, so that it has a backlog after a promotion.
 #[derive(Debug)]
 pub struct Source {
     config: SourceConfig,
@@ -207,13 +206,13 @@ pub struct Source {
     /// The older entries that the owner can supply.
     logged: Option<Logged>,
     role: Role,
-    /// Entries beyond are not sent yet.
+    /// The last offset that may be sent.
     sendable: u64,
     links: BTreeMap<LinkId, Link>,
     slots: BTreeMap<SlotKey, Slot>,
     /// Bounded by the number of links: the owner drains it after each call.
     events: VecDeque<SourceEvent>,
-    /// What replicas outside of the cluster are told, if this node is a member of one.
+    /// The member list for non-member replicas, if this node is a member of a group.
     members: Option<Members>,
     /// How many members must have a write before other replicas count.
     members_needed: usize,
@@ -224,7 +223,7 @@ pub struct Source {
     identity: Option<Addressee>,
     offers_cuts: bool,
     sync_reserve_bytes: Option<usize>,
-    /// The cuts of the newest branch: at most one for each entry of the backlog.
+    /// The consistency markers of the newest history branch: at most one for each entry of the backlog.
     cuts: VecDeque<CutRange>,
     /// The shard whose keys the last snapshot held, or `None` if it held all keys.
     last_snapshot_view: Option<ShardId>,
@@ -232,7 +231,7 @@ pub struct Source {
 
 #[derive(Debug)]
 enum Role {
-    /// Handshakes are answered.
+    /// This node is a primary and accepts replicas.
     Leads,
     /// This node is a replica and refuses handshakes. It names its upstream if that is known.
     Follows { upstream: Option<String> },
@@ -242,8 +241,7 @@ enum Role {
 }
 
 impl Source {
-    /// A source that follows nobody in particular until [`Source::lead`] or [`Source::mirror`] is called. `history` and
-    /// `last_offset` say what the shard's state is.
+    /// Creates a source for data at `last_offset` of `history`. It refuses replicas until [`Source::lead`] is called.
     pub fn new(config: SourceConfig, history: History, last_offset: u64) -> Self {
         Self {
             backlog: Backlog::new(config.backlog_bytes, last_offset),
@@ -267,8 +265,8 @@ impl Source {
         }
     }
 
-    /// Begins to write as a primary: a new branch sets out from here. `id` is random and the same on all shards of the node;
-    /// `epoch` is not lower than before. Connections are closed, so that everybody learns of the branch.
+    /// Becomes a primary, and starts a new history branch at the current offset. `id` must be random and the same on
+    /// all shards, and `epoch` must not decrease. Connections are closed, so that every replica learns of the branch.
     pub fn lead(&mut self, id: HistoryId, epoch: Epoch) {
         self.history.fork(id, epoch, self.backlog.last_offset());
         self.role = Role::Leads;
@@ -288,7 +286,7 @@ impl Source {
         self.close_all(CloseReason::HistoryChanged);
     }
 
-    /// Whether snapshots can be taken for those who ask: it leads, or is sealed.
+    /// Whether replicas are served: this node is a primary, or is frozen for an election winner to catch up from.
     pub fn serves(&self) -> bool {
         match self.role {
             Role::Leads | Role::Sealed(_) => true,
@@ -302,8 +300,8 @@ impl Source {
         self.push(epoch, payload)
     }
 
-    /// On a replica: an entry was applied. It is kept, so that this node can take over without a gap. An offset that does not
-    /// follow empties the backlog.
+    /// On a replica: adds an applied entry to the backlog, for partial resyncs after a promotion. A gap in the offsets
+    /// clears the backlog first.
     pub fn mirror(&mut self, offset: u64, epoch: Epoch, payload: Bytes) {
         if self.next_offset() != offset {
             self.backlog.clear(offset.saturating_sub(1));
@@ -333,18 +331,18 @@ impl Source {
         offset
     }
 
-    /// Entries beyond `offset` are not to be sent yet, because this node might forget them in a crash. `u64::MAX` for no limit.
+    /// Holds back the entries after `offset`, because this node could still lose them in a crash. `u64::MAX` means no limit.
     pub fn set_sendable(&mut self, offset: u64) {
         self.sendable = offset;
     }
 
-    /// Changes how much is kept.
+    /// Changes the size limit of the in-memory backlog.
     pub fn set_backlog_bytes(&mut self, limit_bytes: usize) {
         self.backlog.set_limit_bytes(limit_bytes);
         self.drop_fallen();
     }
 
-    /// What happened since the last call. To be drained after each call of `handle_*`, `append`, `lead` and the like.
+    /// The next event. Events must be drained after each call of `handle_*`, `append`, `lead` and the like.
     pub fn poll_event(&mut self) -> Option<SourceEvent> {
         self.events.pop_front()
     }
@@ -364,7 +362,7 @@ impl Source {
         &self.history
     }
 
-    /// What is kept in memory.
+    /// The in-memory backlog.
     pub fn backlog(&self) -> &Backlog {
         &self.backlog
     }

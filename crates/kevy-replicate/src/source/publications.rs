@@ -1,5 +1,5 @@
-//! What the primary's clients publish, on its way to the replicas that have asked for it. It is not in the backlog: what a
-//! connection has not taken ends with it.
+//! Relays pub/sub messages to the replicas that have requested them. Messages are not in the backlog, so unsent ones
+//! are lost with the connection.
 
 use super::link::Link;
 use super::{Role, Source};
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 /// How many bytes of messages are gathered into one push.
 const PUSH_BYTES: usize = 64 * 1024;
 
-/// The pushes that wait for one connection. All connections share their bytes.
+/// The encoded pub/sub messages that wait for one connection. Their buffers are shared between connections.
 #[derive(Debug, Default)]
 pub(super) struct Unsent {
     /// The queued pushes, each with the offset of the entry that it follows.
@@ -64,13 +64,13 @@ impl Link {
 }
 
 impl Source {
-    /// Whether this node leads, and a replica has asked this stream for publications.
+    /// Whether this node is a primary, and some replica has requested pub/sub messages.
     pub fn relays_publications(&self) -> bool {
         matches!(self.role, Role::Leads) && self.links.values().any(Link::wants_publications)
     }
 
-    /// Sends `messages` to those replicas. `after` has an offset for each shard's stream, which a replica must show before it
-    /// delivers them. Returns how many were dropped, added up over the replicas, because [`PUBLICATION_BYTES`] wait already.
+    /// Queues `messages` for the replicas that have requested them. `after` has an offset for each stream, which a replica must apply
+    /// before it delivers them. Returns how many were dropped at [`PUBLICATION_BYTES`], summed over the replicas.
     pub fn publish(&mut self, after: &[u64], mut messages: &[Published<'_>]) -> usize {
         let own = after.get(self.config.shard.index()).copied().unwrap_or(0);
         let mut dropped = 0;

@@ -1,4 +1,4 @@
-//! What is known of each replica, by its name.
+//! Tracks the acknowledgements and statistics of each replica, by its name.
 
 use super::Source;
 use super::link::{LinkId, LinkState};
@@ -35,11 +35,11 @@ struct Progress<'a> {
     is_member: bool,
 }
 
-/// A replica, connected or gone for not too long.
+/// The record of a connected or recently disconnected replica.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub(super) link: Option<LinkId>,
-    /// What the replica said it has applied of this history, on this connection.
+    /// The offset that the replica has acknowledged on its current connection.
     acked: u64,
     durable: u64,
     /// When the replica last acknowledged anything.
@@ -47,9 +47,9 @@ pub(super) struct Slot {
     freshness: Freshness,
     pub(super) gone_at: Option<Instant>,
     port: Option<u16>,
-    /// The replica has said that it is no member of a cluster.
+    /// The replica is not a member of the group.
     pub(super) is_outside: bool,
-    /// The replica cannot apply effects that compute a key from others.
+    /// The replica needs the results of commands such as `COPY`, because it cannot compute a key from other keys.
     pub(super) needs_values: bool,
     /// The replica's member name. Earlier releases do not send it.
     pub(super) member: Option<NodeId>,
@@ -60,11 +60,11 @@ pub(super) struct Slot {
 /// A replica as `INFO replication`, `ROLE` and the log show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// Its name.
+    /// The replica's name.
     pub id: String,
-    /// Where its connection comes from; empty if it is gone.
+    /// The remote address of the connection; empty if the replica is disconnected.
     pub peer: String,
-    /// The port that its clients use, if it said so.
+    /// The replica's client port, if it has announced one.
     pub port: Option<u16>,
     /// `online`, `send_bulk` or `wait_bgsave`, as Redis says; `offline` if it is gone.
     pub state: &'static str,
@@ -74,17 +74,17 @@ pub struct ReplicaStatus {
     pub durable: u64,
     /// How many entries it lacks.
     pub lag_entries: u64,
-    /// Since when it has acknowledged nothing.
+    /// The time since the replica's last acknowledgement.
     pub lag: Option<Duration>,
-    /// How often it got a snapshot.
+    /// The number of full syncs.
     pub full_syncs: u64,
-    /// How often it continued where it was.
+    /// The number of partial resyncs.
     pub partial_syncs: u64,
 }
 
 impl Slot {
-    /// Records a replica's new connection. Its handshake offset is no acknowledgement, since a replica in a full sync
-    /// may not vouch for its entries.
+    /// Records a replica's new connection. The offset in its handshake does not count as acknowledged, since a
+    /// partially synced replica may still roll those entries back.
     pub(super) fn attach(&mut self, link: LinkId, continues: bool, port: Option<u16>) {
         let full_syncs = self.full_syncs + u64::from(!continues);
         let partial_syncs = self.partial_syncs + u64::from(continues);
@@ -126,7 +126,7 @@ impl Slot {
 }
 
 impl Source {
-    /// What is known of each replica. A reader of several views is shown by the slowest that is connected.
+    /// The status of each replica. A client that reads shards separately is reported once, with its slowest open connection.
     pub fn replicas(&self, now: Instant) -> impl Iterator<Item = ReplicaStatus> {
         let slowest = self
             .slots_by_name()
@@ -148,13 +148,13 @@ impl Source {
         })
     }
 
-    /// Whether a replica that is connected, or was so lately, cannot apply effects that compute a key from others.
+    /// Whether a connected or recently disconnected replica needs the results of commands such as `COPY` instead of the commands.
     #[doc(hidden)]
     pub fn needs_values(&self) -> bool {
         self.slots.values().any(|slot| slot.needs_values)
     }
 
-    /// Returns the slots grouped by name.
+    /// Returns the replica records grouped by name.
     fn slots_by_name(&self) -> impl Iterator<Item = impl Iterator<Item = (&SlotKey, &Slot)>> {
         let mut rest = self.slots.iter();
         std::iter::from_fn(move || {
@@ -169,7 +169,7 @@ impl Source {
         })
     }
 
-    /// The connected replicas that follow the whole stream, or all of its views.
+    /// The streaming replicas that receive all keys, over one connection or over one per shard.
     fn live(&self) -> impl Iterator<Item = Progress<'_>> {
         self.slots_by_name()
             .filter_map(|slots| self.progress(slots))
@@ -206,14 +206,15 @@ impl Source {
         None
     }
 
-    /// The names of the replicas that have applied everything up to `offset`: the same ones on all shards count.
+    /// The names of the replicas that have applied everything up to `offset`. With one stream per shard, a replica
+    /// counts only if every shard lists it.
     pub fn acknowledging(&self, offset: u64) -> impl Iterator<Item = &str> {
         let having = self.live().filter(move |replica| replica.acked >= offset);
         having.map(|replica| replica.name)
     }
 
-    /// How many replicas had, at most `max_lag` ago, everything that there was then (`min_replicas_max_lag_ms`). A replica
-    /// that only says that it is there and does not advance is not among them.
+    /// The number of replicas that were fully up to date within the last `max_lag` (`min_replicas_max_lag_ms`).
+    /// Acknowledgements that repeat an outdated offset do not count.
     pub fn good_replicas(&self, now: Instant, max_lag: Duration) -> usize {
         let is_good = |replica: &Progress<'_>| {
             replica
@@ -229,13 +230,13 @@ impl Source {
         }
     }
 
-    /// Of the replicas that count for `min_replicas_to_write`, the first `count` must be members of the cluster: an election
-    /// does not see what only a replica outside of it has.
+    /// Requires the first `count` replicas for `min_replicas_to_write` to be group members, because an election can
+    /// lose a write that only non-members have.
     pub fn set_members_needed(&mut self, count: usize) {
         self.members_needed = count;
     }
 
-    /// As [`Source::set_members_needed`], for a majority of `members`, this one included. Others count as outside replicas.
+    /// Like [`Source::set_members_needed`], for a majority of `members`, which includes this node. Other replicas count as non-members.
     pub fn set_voters(&mut self, members: Vec<NodeId>) {
         self.members_needed = members.len() / 2;
         self.voters = Some(members);
@@ -251,8 +252,8 @@ impl Source {
         self.live().filter(|slot| slot.acked >= offset).count()
     }
 
-    /// The last entry that every replica has applied, or gets in a snapshot, of those that were heard within `silence`.
-    /// `u64::MAX` if none of them needs the backlog.
+    /// The lowest offset among the replicas heard from within `silence`: the acknowledged one, or that of the snapshot
+    /// being sent. `u64::MAX` if none of them needs the backlog.
     #[doc(hidden)]
     pub fn slowest_offset(&self, now: Instant, silence: Duration) -> u64 {
         let offset = |slot: &Slot| {
@@ -272,8 +273,8 @@ impl Source {
         self.live().filter(|slot| slot.durable >= offset).count()
     }
 
-    /// Up to where at least `replicas` replicas have applied everything (`min_replicas_to_write`), and, if `durably`, would have it
-    /// after a crash: what waits for them may go up to here. No limit if `replicas` is 0.
+    /// The highest offset that at least `replicas` replicas have applied, or synced if `durably`
+    /// (`min_replicas_to_write`). `u64::MAX` if `replicas` is 0.
     pub fn acknowledged_offset(&self, replicas: usize, durably: bool) -> u64 {
         let members = self.live().filter(|replica| replica.is_member);
         let on_members = offset_on(members, replicas.min(self.members_needed), durably);
@@ -284,7 +285,7 @@ impl Source {
     }
 }
 
-/// Up to where `count` of these replicas have everything.
+/// The highest offset that `count` of these replicas have reached.
 fn offset_on<'a>(slots: impl Iterator<Item = Progress<'a>>, count: usize, durably: bool) -> u64 {
     let Some(at) = count.checked_sub(1) else {
         return u64::MAX;

@@ -1,4 +1,4 @@
-//! Full synchronization: the owner hands over a snapshot in chunks while the log goes on.
+//! Full syncs. The caller supplies a snapshot in chunks while new entries keep arriving.
 
 use super::link::{CloseReason, Link, LinkId, LinkState};
 use super::slot::{Slot, SlotKey};
@@ -9,16 +9,15 @@ use kevy_proto::replication::{
 };
 use std::collections::BTreeMap;
 
-/// How much of a snapshot may wait for a connection to take it.
+/// The limit on unsent snapshot bytes per connection.
 pub const SNAPSHOT_PENDING_BYTES: usize = 1 << 20;
-/// How often a snapshot may be outrun by the backlog before the connection is closed.
+/// The connection is closed after the backlog has overflowed during this many full syncs in a row.
 pub const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
-/// After this many heartbeats without taking a byte, a replica no longer holds up the snapshot of
-/// others.
+/// A replica that has read nothing for this many heartbeat intervals no longer delays the snapshot of others.
 const STALLED_BEATS: u32 = 4;
 
-/// No snapshot is under way for this connection: it went, or the snapshot was outrun.
+/// No snapshot is being sent to this connection, because it has closed or the backlog has overflowed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no snapshot is under way for this connection")]
 pub struct NoSnapshot;
@@ -37,7 +36,7 @@ impl Source {
     /// A snapshot of the state at `offset` begins; usually that is the last offset.
     ///
     /// # Errors
-    /// If the connection does not wait for one.
+    /// If the connection is not waiting for a snapshot.
     pub fn snapshot_begin(&mut self, id: LinkId, offset: u64) -> Result<(), NoSnapshot> {
         let link = self.links.get_mut(&id).ok_or(NoSnapshot)?;
         if !matches!(link.state, LinkState::Waiting { announced: true }) {
@@ -53,7 +52,7 @@ impl Source {
         Ok(())
     }
 
-    /// Whether a snapshot is under way for a connection: it has not gone, and the snapshot was not outrun.
+    /// Whether a snapshot is still being sent to this connection. A disconnect or a backlog overflow ends it.
     pub fn takes_snapshot(&self, id: LinkId) -> bool {
         let link = self.links.get(&id);
         link.is_some_and(|link| matches!(link.state, LinkState::Loading { .. }))
@@ -68,10 +67,10 @@ impl Source {
         })
     }
 
-    /// The next bytes of the snapshot; not more at once than there is room for, if memory is to stay bounded.
+    /// Queues the next bytes of the snapshot. To bound memory, pass at most [`Source::snapshot_room`] bytes.
     ///
     /// # Errors
-    /// If none is under way: the owner drops the rest.
+    /// If no snapshot is being sent to this connection. The caller should drop the rest.
     pub fn snapshot_chunk(&mut self, id: LinkId, mut bytes: Bytes) -> Result<(), NoSnapshot> {
         let link = self.links.get_mut(&id).ok_or(NoSnapshot)?;
         let LinkState::Loading { digest, .. } = &mut link.state else {
@@ -93,7 +92,7 @@ impl Source {
     /// The snapshot is complete; the entries after its offset follow.
     ///
     /// # Errors
-    /// If none is under way.
+    /// If no snapshot is being sent to this connection.
     pub fn snapshot_end(&mut self, id: LinkId) -> Result<(), NoSnapshot> {
         let link = self.links.get_mut(&id).ok_or(NoSnapshot)?;
         let LinkState::Loading { offset, digest } = &link.state else {
@@ -110,7 +109,7 @@ impl Source {
         Ok(())
     }
 
-    /// The owner begins its snapshot anew: the keys that it was of are gone.
+    /// Abandons a connection's snapshot, for example because its keys were removed. The replica waits for a new one.
     pub fn snapshot_restart(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id)
             && matches!(link.state, LinkState::Loading { .. })
@@ -119,13 +118,13 @@ impl Source {
         }
     }
 
-    /// The owner cannot make the snapshot. The replica will come again.
+    /// Closes the connection, because the caller cannot produce the snapshot. The replica will reconnect.
     pub fn snapshot_failed(&mut self, id: LinkId) {
         self.close(id, CloseReason::SnapshotFailed);
     }
 
-    /// Lets the backlog grow for a replica from the start of its snapshot until it has caught up: by `bytes`, and by as much as the
-    /// snapshot has sent.
+    /// Lets the backlog exceed its limit from the start of a replica's snapshot until the replica has caught up. The
+    /// allowance is `bytes` plus the snapshot bytes sent so far.
     pub fn set_sync_reserve(&mut self, bytes: usize) {
         self.sync_reserve_bytes = Some(bytes);
     }
@@ -150,9 +149,9 @@ impl Source {
         needs.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
     }
 
-    /// Ends the reserve of a replica that has loaded its snapshot, if the backlog's own limit now suffices.
+    /// Ends the extra backlog allowance of a replica that has loaded its snapshot, if the normal limit now suffices.
     pub(super) fn release_reserve(&mut self, id: LinkId) {
-        // Entries sent since the last write are still held.
+        // Trim the backlog first, since it still holds the entries that were sent after the last write.
         self.reserve_for_syncs();
         self.drop_fallen();
         let needs_log_reserve =
@@ -165,7 +164,7 @@ impl Source {
         }
     }
 
-    /// A stalled replica leaves its snapshot if another replica waits. It gets a new one once it reads again.
+    /// Removes stalled replicas from the snapshot if another replica needs it. They get a new one once they read again.
     pub(super) fn postpone_stalled_snapshots(&mut self) {
         let syncing = self.links.iter().filter(|(_, link)| {
             matches!(
@@ -215,7 +214,7 @@ impl Source {
     }
 }
 
-/// Sends a live replica back to wait for a snapshot.
+/// Makes a streaming replica wait for a full sync.
 pub(super) fn fall_out(
     link: &mut Link,
     slots: &mut BTreeMap<SlotKey, Slot>,

@@ -1,4 +1,4 @@
-//! One snapshot for all replicas that wait for one. The slowest sets the pace, unless it stalls.
+//! Sends one snapshot to all replicas that are waiting. The slowest sets the pace, unless it stalls.
 
 use super::{LinkId, Source};
 use crate::Share;
@@ -50,31 +50,31 @@ impl SnapshotTransfer {
         self.view
     }
 
-    /// Whether all replicas that take it read compressed blocks.
+    /// Whether all receiving replicas support compressed blocks.
     #[doc(hidden)]
     pub fn may_compress(&self, source: &Source) -> bool {
         let mut links = self.links.iter().filter_map(|link| source.links.get(link));
         links.all(|link| link.capabilities.blocks)
     }
 
-    /// Whether no replica takes it any more.
+    /// Whether no replica is receiving the snapshot any more.
     pub fn is_abandoned(&self, source: &Source) -> bool {
         !self.links.iter().any(|link| source.takes_snapshot(*link))
     }
 
-    /// Whether all replicas that take it have room for more.
+    /// Whether all receiving replicas have buffer space for more.
     pub fn has_room(&self, source: &Source) -> bool {
         let is_full =
             |link| source.takes_snapshot(link) && source.snapshot_room(link) < MIN_ROOM_BYTES;
         !self.links.iter().copied().any(is_full)
     }
 
-    /// Whether replicas may have all entries in it ([`Source::set_sendable`]). It must not end before that.
+    /// Whether all entries in the snapshot may be sent ([`Source::set_sendable`]). The snapshot must not end before that.
     pub fn is_sendable(&self, source: &Source) -> bool {
         self.offset <= source.sendable_offset()
     }
 
-    /// Sends its next frames.
+    /// Sends the snapshot's next frames.
     pub fn send(&self, source: &mut Source, frames: &[Bytes]) {
         for link in &self.links {
             for frame in frames {
@@ -83,7 +83,7 @@ impl SnapshotTransfer {
         }
     }
 
-    /// All frames are sent; the stream continues after it.
+    /// Ends the snapshot. The replicas then get the entries that follow it.
     pub fn end(&self, source: &mut Source) {
         for link in &self.links {
             let _ = source.snapshot_end(*link);

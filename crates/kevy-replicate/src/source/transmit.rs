@@ -9,7 +9,7 @@ use kevy_proto::replication::{Answer, LINE_END, push_entry, push_entry_header, p
 
 /// The most bytes that small entries are gathered into.
 const BATCH_BYTES: usize = 64 * 1024;
-/// An entry larger than this is sent as it stands in the backlog, without a copy.
+/// An entry larger than this is sent directly from the backlog, without a copy.
 const COPY_BYTES: usize = 16 * 1024;
 /// The most bytes of entries that one batch scans. The filter for one shard's keys may drop almost all of them.
 const SCAN_BYTES: usize = 1 << 20;
@@ -103,7 +103,7 @@ impl Source {
         while link.next <= last && batch.len() < room && scanned < SCAN_BYTES {
             let in_memory = self.backlog.get(link.next);
             let Some(entry) = in_memory.or_else(|| link.supplied.get(link.next)) else {
-                // A connection that fell out of the backlog is not live, so this one waits for the owner's log.
+                // The entry is on disk and has not been supplied yet. If it were lost, this connection would be in a full sync.
                 debug_assert!(self.logged.is_some(), "a live connection lacks an entry");
                 break;
             };
@@ -123,6 +123,7 @@ impl Source {
             let viewed = link.view.map(|view| view.own_entry(payload));
             let payload = viewed.as_ref().unwrap_or(payload);
             scanned += entry.payload.len();
+            // A large entry is queued on its own to avoid a copy, so it waits if the batch already has entries.
             if payload.len() <= COPY_BYTES {
                 push_entry(&mut batch, link.next, entry.epoch, payload);
             } else if batch.is_empty() {

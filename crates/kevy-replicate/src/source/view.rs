@@ -1,4 +1,4 @@
-//! Views: one shard's keys of a node's stream, for programs that read each listener as a stream of its own.
+//! A *view* is the node's stream filtered to one shard's keys. It serves programs that read each shard's port as a separate stream.
 //!
 //! A view has the node's offsets, so an entry without keys of its shard is sent empty.
 
@@ -8,8 +8,8 @@ use crate::Share;
 use kevy_proto::replication::{Continuity, Handshake, History, HistoryId};
 use kevy_proto::time::Instant;
 
-/// The refusal of a replica that expects a stream for each shard. It must not say "shard count mismatch", because such a replica
-/// would then adopt the count and set its data aside.
+/// The error for a replica that expects a stream for each shard. It must not contain "shard count mismatch", because
+/// such a replica would then adopt the count and move its data files away.
 const UPGRADE: &str = "ERR this primary sends one stream for all shards, which a replica of an earlier release cannot follow: \
                        upgrade this replica";
 
@@ -28,7 +28,7 @@ impl Source {
         !self.links.is_empty()
     }
 
-    /// How the state that a handshake names relates to the history that its connection is told.
+    /// Compares the position in a handshake with the history of the stream that the connection reads.
     pub(super) fn judge(&self, view: Option<Share>, handshake: &Handshake) -> Continuity {
         let history = self.history_of(view);
         let Handshake { from, epoch, .. } = *handshake;
@@ -45,8 +45,8 @@ impl Source {
         }
     }
 
-    /// The history that readers of `view` are told. Each view has branch names of its own, so that a position in one view never
-    /// continues in another, or in the whole stream, which have other keys at the same offset.
+    /// The history for a reader of one shard's keys. Each shard gets distinct branch ids, so that a reader cannot
+    /// resume in another shard's stream or in the whole one, which have different keys at the same offset.
     pub(super) fn history_of(&self, view: Option<Share>) -> History {
         let Some(view) = view else {
             return self.history.clone();
@@ -61,16 +61,17 @@ impl Source {
 }
 
 impl Link {
-    /// Decides whether this connection gets a view or the whole stream.
+    /// Decides whether this connection gets one shard's keys or the whole stream.
     ///
     /// # Errors
-    /// The refusal, if it is a replica. Views are not atomic across shards, so a replica must not be built from them.
+    /// If a replica asks for per-shard streams. They are not atomic across shards, so a replica must not be built from them.
     pub(super) fn choose_view(&mut self, handshake: &Handshake) -> Result<(), String> {
         let Some(listener) = self.listener else {
             return Ok(());
         };
         let shards = handshake.shards.unwrap_or(listener.shards);
-        // Servers send `PORT`. Embedded replicas ask for the members, and learn the shard count from their first stream.
+        // Distinguish replicas from other readers. Servers send `PORT`. Embedded replicas ask for the members, and
+        // learn the shard count from their first stream.
         let is_replica = (handshake.shards.is_some() && handshake.port.is_some())
             || self.capabilities.members
             || self.capabilities.cuts;
@@ -79,7 +80,7 @@ impl Link {
         }
         if shards != 1 && listener.shards > 1 {
             self.view = Some(listener);
-            // A derived effect may read keys of another shard, which this connection does not get.
+            // A command such as `COPY` may read another shard's keys, so this connection needs the resulting values.
             self.capabilities.derive = false;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Two streams with cuts, from the sources to a replica's releases.
+//! Tests of two per-shard streams with cuts, which mark points that are consistent across both.
 
 use crate::conversations::{A, NOW, effects_of};
 use crate::world::{config, effects};
@@ -46,7 +46,7 @@ impl Pair {
         }
     }
 
-    /// Writes the given number of entries to each stream, and takes a cut.
+    /// Appends the given number of entries to each stream, followed by a consistency marker.
     fn write(&mut self, counts: [u64; 2]) {
         self.cuts += 1;
         for (source, count) in self.sources.iter_mut().zip(counts) {
@@ -73,7 +73,7 @@ impl Pair {
         }
     }
 
-    /// Carries one stream, and returns the offsets that are applied then.
+    /// Delivers one shard's stream, and returns the applied offsets of both shards.
     fn deliver(&mut self, shard: u16) -> [u64; 2] {
         self.carry(shard);
         while let Some(release) = self.together.poll_release() {
@@ -92,7 +92,7 @@ impl Pair {
 }
 
 #[test]
-fn a_replica_applies_entries_only_up_to_a_cut_received_on_all_streams() {
+fn a_replica_applies_entries_only_up_to_a_consistency_marker_received_on_all_streams() {
     let mut pair = Pair::new(true, true);
     pair.write([1, 0]);
     assert_eq!(pair.deliver(0), [0, 0]);
@@ -106,7 +106,7 @@ fn a_replica_applies_entries_only_up_to_a_cut_received_on_all_streams() {
 }
 
 #[test]
-fn entries_are_applied_as_they_come_unless_both_sides_have_cuts() {
+fn entries_are_applied_on_arrival_unless_both_sides_support_consistency_markers() {
     for offers_cuts in [false, true] {
         let mut pair = Pair::new(offers_cuts, !offers_cuts);
         pair.write([2, 1]);
@@ -128,7 +128,7 @@ fn a_shard_with_a_full_buffer_waits_for_the_others_unless_one_is_syncing() {
 }
 
 #[test]
-fn a_snapshot_is_consistent_only_once_a_common_cut_is_applied() {
+fn a_snapshot_is_consistent_only_once_all_shards_reach_the_same_marker() {
     let mut pair = Pair::new(true, true);
     pair.together
         .handle_contained(ShardId(0), &Contained::before_cut(), Some(A));
@@ -143,7 +143,7 @@ fn a_snapshot_is_consistent_only_once_a_common_cut_is_applied() {
 }
 
 #[test]
-fn cuts_from_a_primary_that_is_gone_are_still_applied() {
+fn entries_up_to_a_consistency_marker_are_still_applied_after_the_primary_disconnects() {
     let mut pair = Pair::new(true, true);
     pair.write([1, 1]);
     pair.carry(0);

@@ -1,4 +1,4 @@
-//! A replica outside of a cluster looks for the primary: what members tell it, and whom it follows then.
+//! Tests of how a non-member replica discovers and follows a group's primary.
 
 use crate::conversations::{A, NOW, ack, at, greet, said, seconds, source, streaming};
 use bytes::BytesMut;
@@ -17,7 +17,7 @@ fn address(host: &str) -> Address {
     Address { host, port: 1 }
 }
 
-/// What a member of `a`, `b` and `c` says.
+/// The member list that a member of the group `a`, `b`, `c` would send.
 fn view(epoch: u64, leads: bool, primary: &str) -> Members {
     let mut members = Members::default();
     (members.epoch, members.leads) = (Epoch(epoch), leads);
@@ -40,7 +40,7 @@ struct Replica {
 }
 
 impl Replica {
-    /// A replica that streams from `upstream`, which has said `members`.
+    /// A replica that streams from `upstream`, and has received `members` from it.
     fn following(upstream: &str, members: &Members) -> Self {
         let mut replica = Self {
             sink: streaming(0),
@@ -94,7 +94,7 @@ impl Replica {
 }
 
 #[test]
-fn members_are_probed_only_after_the_primary_is_silent_and_once_at_a_time() {
+fn members_are_probed_only_after_the_primary_is_silent_with_one_open_probe_each() {
     let mut replica = Replica::following("a", &view(5, true, "a"));
     replica.advance(seconds(2));
     assert_eq!(
@@ -129,7 +129,7 @@ fn the_reported_primary_with_the_highest_epoch_is_followed() {
 }
 
 #[test]
-fn another_name_of_the_same_primary_is_taken_only_if_the_given_one_does_not_answer() {
+fn another_address_of_the_same_primary_is_used_only_if_the_configured_one_does_not_answer() {
     let mut replica = Replica::orphaned("proxy");
     assert_eq!(replica.hear("a", &view(5, true, "a")), None);
     assert_eq!(replica.hear("proxy", &view(5, true, "a")), None);
@@ -141,7 +141,7 @@ fn another_name_of_the_same_primary_is_taken_only_if_the_given_one_does_not_answ
 }
 
 #[test]
-fn a_cluster_that_was_set_up_anew_is_followed_in_its_lower_epoch() {
+fn a_recreated_cluster_is_followed_although_its_epoch_is_lower() {
     let mut replica = Replica::orphaned("a");
     assert_eq!(replica.hear("b", &view(1, true, "b")), None);
     assert_eq!(replica.advance(seconds(1)).unwrap(), "b");
@@ -188,7 +188,7 @@ fn the_member_list_is_sent_only_to_replicas_that_ask_for_it() {
 }
 
 #[test]
-fn an_outside_replica_counts_only_once_enough_members_have_acknowledged() {
+fn a_non_member_replica_counts_only_once_enough_members_have_acknowledged() {
     let mut source = source(1 << 20, 3);
     source.set_members_needed(1);
     let (mut request, mut capabilities) = (BytesMut::new(), Capabilities::default());
@@ -263,7 +263,7 @@ fn members_are_stored_once_for_each_change() {
 }
 
 #[test]
-fn a_member_that_is_being_added_counts_as_an_outside_replica() {
+fn acknowledgements_of_a_joining_member_count_only_once_it_is_a_voter() {
     let names = ["a", "b", "c", "d"].map(|name| NodeId::new(name).expect("a name"));
     let mut source = source(1 << 20, 3);
     source.set_voters(names[..3].to_vec());

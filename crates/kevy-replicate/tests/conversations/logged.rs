@@ -1,4 +1,4 @@
-//! A primary whose owner supplies older entries from its log.
+//! Tests of a primary that serves older entries from its log on disk.
 
 use super::{A, B, at, entry, events, greet, said, source};
 use crate::world::effects;
@@ -7,7 +7,7 @@ use kevy_replicate::{LinkId, Logged, Source, SourceEvent};
 
 const LINK: LinkId = LinkId(1);
 
-/// Entries 1 to 10, of which the memory has the last and the log those from 3 on.
+/// A primary with entries 1 to 10. Entry 10 is in memory, and the log has those from 3 on.
 fn logged_source() -> Source {
     let mut source = source(0, 10);
     log_from(&mut source, 3);
@@ -27,7 +27,7 @@ fn wanted(source: &Source, ahead_bytes: usize) -> Option<u64> {
 }
 
 #[test]
-fn a_replica_gets_logged_entries_in_their_own_epoch_and_then_the_tail() {
+fn a_replica_gets_entries_from_disk_with_their_original_epoch_and_then_from_memory() {
     let mut source = logged_source();
     source.lead(B, Epoch(2));
     assert!(greet(&mut source, 1, &at(A, 1, 2)).starts_with("+ACK"));

@@ -45,7 +45,7 @@ pub(crate) fn greet(source: &mut Source, link: u64, handshake: &Handshake) -> St
     said(source, link)
 }
 
-/// What a connection is sent, up to a limit.
+/// Drains a connection's output, and returns it as text.
 pub(crate) fn said(source: &mut Source, link: u64) -> String {
     let mut out = BytesMut::new();
     while let Some(bytes) = source.poll_transmit(LinkId(link), 100_000) {
@@ -98,7 +98,7 @@ pub(crate) fn greeting(position: Option<Position>) -> Sink {
     sink
 }
 
-/// What a sink wants done; entries are applied.
+/// Drains the sink's effects, and marks the entries as applied.
 pub(crate) fn effects_of(sink: &mut Sink) -> Vec<SinkEffect> {
     let mut effects = Vec::new();
     while let Some(effect) = sink.poll_effect() {
@@ -140,7 +140,7 @@ pub(crate) fn notice_of(effect: &SinkEffect) -> Option<&PartNotice> {
     Some(notice)
 }
 
-/// A snapshot of the state at `offset`, of some chunks.
+/// Encodes a snapshot at `offset` with the given chunks.
 pub(crate) fn snapshot(offset: u64, chunks: &[&[u8]]) -> Vec<u8> {
     use kevy_proto::replication::{
         SnapshotDigest, push_snapshot_begin, push_snapshot_chunk, push_snapshot_end,
@@ -175,7 +175,7 @@ fn a_replica_that_dies_at_any_moment_leaves_the_primary_unchanged() {
 }
 
 #[test]
-fn offsets_do_not_alias_after_an_unclean_restart() {
+fn a_replica_resyncs_when_a_crashed_primary_reuses_offsets() {
     let mut world = World::new(1 << 20);
     (0..10).for_each(|_| world.append(10));
     world.persist();
@@ -206,7 +206,7 @@ fn offsets_do_not_alias_after_an_unclean_restart() {
 }
 
 #[test]
-fn a_new_branch_makes_every_replica_reconnect_and_none_stalls() {
+fn a_re_elected_primary_makes_its_replica_reconnect_and_resume() {
     let mut world = World::new(1 << 20);
     (0..10).for_each(|_| world.append(10));
     world.live(1);

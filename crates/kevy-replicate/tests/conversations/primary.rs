@@ -48,7 +48,7 @@ fn a_write_during_a_promotion_reaches_a_fresh_replica() {
         fresh.contains("*3\r\n:1\r\n:1\r\n") && fresh.contains("*3\r\n:4\r\n:2\r\n"),
         "{fresh}"
     );
-    // A replica of the old primary continues, too; the old primary itself, which wrote on, does not.
+    // A replica of the old primary gets a partial resync too. The old primary, which kept writing, gets a full sync.
     let other = greet(
         &mut promoted,
         2,
@@ -138,7 +138,7 @@ fn durable_acknowledgements_are_counted_apart_from_applied_ones() {
 }
 
 #[test]
-fn entries_applied_on_another_branch_do_not_count_as_acknowledged() {
+fn acknowledgements_from_a_diverged_replica_count_only_after_its_full_sync() {
     let mut source = source(1 << 20, 10);
     assert!(greet(&mut source, 1, &at(B, 1, 9)).starts_with("+FULLSYNC"));
     ack(&mut source, 1, 9, NOW);
@@ -164,7 +164,7 @@ fn a_replica_that_acknowledges_unsent_entries_is_disconnected() {
 }
 
 #[test]
-fn a_replica_that_withholds_acknowledgements_does_not_count_by_its_handshake() {
+fn the_offset_in_a_handshake_does_not_count_as_an_acknowledgement() {
     let mut source = source(1 << 20, 10);
     let mut sink = crate::conversations::streaming(10);
     sink.withhold_acks(true);
@@ -345,7 +345,7 @@ fn a_snapshot_flows_at_the_pace_of_the_connection() {
 }
 
 #[test]
-fn a_snapshot_outrun_by_the_backlog_restarts_a_limited_number_of_times() {
+fn a_full_sync_restarts_a_limited_number_of_times_when_the_backlog_overflows() {
     let mut source = source(5000, 10);
     greet(&mut source, 1, &at(B, 1, 10));
     for attempt in 1..=MAX_SNAPSHOT_ATTEMPTS {

@@ -1,4 +1,4 @@
-//! Publications beside the stream: who gets them, when, and how many wait.
+//! Tests of relaying pub/sub messages to replicas: their recipients, order and limits.
 
 use crate::conversations::{A, B, NOW, at, effects_of, said, source, streaming};
 use crate::world::effects;
@@ -42,7 +42,7 @@ fn receive(sink: &mut Sink, after: &[u64], message: &[u8]) {
     sink.handle_bytes(LinkId(1), &push, NOW);
 }
 
-/// The messages that a replica delivers whose readers see `shown` of `branch`.
+/// The messages that a replica delivers once it has applied the offsets `shown` of `branch`.
 fn delivered(sink: &mut Sink, branch: HistoryId, shown: [u64; 2]) -> Vec<Vec<u8>> {
     let is_shown =
         |of, after: &[u64]| of == branch && after.iter().zip(shown).all(|(at, is)| *at <= is);

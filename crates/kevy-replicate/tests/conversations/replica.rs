@@ -114,7 +114,7 @@ fn events_of_an_old_connection_are_ignored() {
 }
 
 #[test]
-fn reconnecting_waits_until_all_released_entries_are_applied() {
+fn reconnecting_waits_until_all_polled_entries_are_applied() {
     let mut sink = streaming(5);
     sink.handle_bytes(LinkId(1), &entry(6, 1, &effects(6, 0)), NOW);
     let Some(SinkEffect::Apply(given)) = sink.poll_effect() else {
@@ -225,7 +225,7 @@ fn an_inconsistent_handshake_reply_is_rejected() {
 }
 
 #[test]
-fn a_transaction_part_blocks_later_entries_until_it_is_released() {
+fn a_cross_shard_transaction_blocks_later_entries_until_all_shards_may_apply_it() {
     let mut sink = streaming(5);
     let entries = [
         effects(6, 0),
@@ -255,7 +255,7 @@ fn a_transaction_part_blocks_later_entries_until_it_is_released() {
     let applied: Vec<_> = seen.iter().filter_map(applied_offset).collect();
     assert_eq!(seen.len(), applied.len());
     assert_eq!(applied, [7, 8, 9]);
-    // The connection goes: what was not released is forgotten, and its release comes too late.
+    // A disconnect drops the second transaction part, so it can no longer be promised.
     sink.handle_closed(LinkId(1), NOW);
     let seen = effects_of(&mut sink);
     assert_eq!(
@@ -270,7 +270,7 @@ fn a_transaction_part_blocks_later_entries_until_it_is_released() {
 
 /// If one shard dropped its part while the others applied theirs, a primary crash would leave half a transaction.
 #[test]
-fn promised_parts_survive_a_disconnect_until_released_or_cancelled() {
+fn transaction_parts_promised_to_other_shards_survive_a_disconnect_until_applied_or_cancelled() {
     let promised = || {
         let mut sink = streaming(5);
         for (offset, number) in [(6, 1), (7, 2)] {
@@ -303,7 +303,7 @@ fn promised_parts_survive_a_disconnect_until_released_or_cancelled() {
 }
 
 #[test]
-fn parts_of_a_dropped_transaction_are_skipped_or_force_a_full_sync_if_applied() {
+fn parts_of_a_rolled_back_transaction_are_skipped_or_force_a_full_sync_if_applied() {
     let dropped = |sequence| {
         let mut out = BytesMut::new();
         let id = kevy_proto::ids::TransactionId {
@@ -396,7 +396,7 @@ fn silence_ends_a_link_and_connections_are_tried_more_and_more_slowly() {
 }
 
 #[test]
-fn a_position_is_written_and_read() {
+fn a_position_round_trips_through_its_text_form() {
     let mut history = History::begin(A, Epoch(1), 0);
     history.fork(B, Epoch(3), 17);
     for position in [

@@ -1,4 +1,5 @@
-//! Views of a node's one stream. With four shards the key `a` belongs to the last, and `b` to the first.
+//! Tests of views, which filter a node's stream to one shard's keys. With four shards, the key `a` belongs to the last
+//! and `b` to the first.
 
 use super::{A, B, NOW, ack, said};
 use bytes::BytesMut;
@@ -76,7 +77,7 @@ fn replicas_that_expect_a_stream_for_each_shard_are_told_to_upgrade() {
 }
 
 #[test]
-fn a_replica_that_an_earlier_primary_refuses_says_to_upgrade_the_primary() {
+fn a_refusal_by_an_older_release_is_reported_with_advice_to_upgrade_the_primary() {
     let refusal = "ERR shard count mismatch: the primary has 4, the replica 1";
     let mismatch = SinkReport::ShardsMismatch {
         primary: 4,
@@ -88,7 +89,7 @@ fn a_replica_that_an_earlier_primary_refuses_says_to_upgrade_the_primary() {
 }
 
 #[test]
-fn a_position_continues_only_in_the_view_that_it_came_from() {
+fn a_reader_of_one_shard_can_resume_only_with_the_same_shard_count() {
     let mut source = node();
     append(&mut source, &["SET a 1"]);
     let answer = connect(&mut source, 1, share(0, 4), "FROM 0 ID v");
@@ -107,7 +108,7 @@ fn a_position_continues_only_in_the_view_that_it_came_from() {
 }
 
 #[test]
-fn a_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_views() {
+fn a_per_shard_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_shards() {
     let mut source = node();
     append(&mut source, &["SET a 1"]);
     let counts = |source: &Source| {
@@ -138,7 +139,7 @@ fn a_reader_counts_as_a_replica_once_it_has_acknowledged_on_all_views() {
 }
 
 #[test]
-fn waiting_shard_views_and_the_whole_stream_get_snapshots_round_robin() {
+fn readers_of_single_shards_and_of_all_keys_get_snapshots_round_robin() {
     let mut source = node();
     connect(
         &mut source,

@@ -1,5 +1,5 @@
-//! A primary of three shards and a replica of them: whatever happens to the streams, no reader of a consistent state sees
-//! half of a transaction, and in the end everything is there.
+//! Randomized tests of a primary and a replica with one stream for each of three shards. Readers never see half of a
+//! transaction, and the replica eventually has all entries.
 
 mod steps;
 
@@ -39,16 +39,16 @@ struct Node {
     now: Instant,
     shards: Vec<Shard>,
     together: Together,
-    /// A release that the shards have not carried out yet, and those that keep their parts for it.
+    /// Transactions that are about to be applied together, and the shards that have confirmed that they hold their parts.
     releasing: Option<(Release, Vec<ShardId>)>,
-    /// Parts that are still to be logged.
+    /// The transaction parts that the primary has not logged yet.
     unlogged: Vec<Unlogged>,
     sequence: u64,
     links: u64,
     forced: usize,
     refused: usize,
     snapshots: usize,
-    /// What is persisted is of one moment, and whole.
+    /// The persisted states of all shards are from the same consistent moment.
     is_whole: bool,
     has_crashed: bool,
     /// Counts the restarts in which one shard had lost its files.
@@ -145,7 +145,7 @@ impl Node {
         shard.log.push(entry);
     }
 
-    /// Any of the parts in flight is logged.
+    /// Logs one of the pending transaction parts, chosen by `at`.
     fn log_part(&mut self, at: usize) {
         if !self.unlogged.is_empty() {
             let part = self.unlogged.remove(at % self.unlogged.len());
@@ -208,7 +208,7 @@ impl Node {
         if let Some((link, _)) = lane.pending.take_if(is_logged) {
             let mut end = BytesMut::new();
             ends.iter().for_each(|offset| end.put_u64(*offset));
-            // If the connection is gone, or its snapshot was outrun, nobody waits for it.
+            // The error is ignored: after a disconnect or a backlog overflow, no replica waits for this snapshot.
             let given = lane.source.snapshot_chunk(link, end.freeze());
             let _ = given.and_then(|()| lane.source.snapshot_end(link));
         }
@@ -282,8 +282,8 @@ impl Node {
         self.together.handle_contained(id, &contained, Some(BRANCH));
     }
 
-    /// Advances a two-phase release: the shards first confirm that they hold the parts, and on the next call all apply
-    /// them or none does.
+    /// Advances the two-phase apply of transactions. The shards first confirm that they hold the parts, and on the next
+    /// call all apply them or none does.
     fn release(&mut self) {
         match self.releasing.take() {
             Some((release, keepers)) => self.conclude(&release, &keepers),
@@ -344,7 +344,7 @@ impl Node {
         self.drain(shard);
     }
 
-    /// The replica comes back with what each shard had persisted.
+    /// Restarts the replica from each shard's persisted state.
     fn crash(&mut self) {
         (0..SHARDS).for_each(|shard| self.disconnect(shard));
         self.together = Together::new(SHARDS);
@@ -401,7 +401,7 @@ impl Node {
         }
     }
 
-    /// What a reader sees of a consistent state.
+    /// Asserts that each shard holds a prefix of its log, and that readers see no partial transaction.
     fn check(&self) {
         for lane in &self.shards {
             assert_eq!(lane.state[..], lane.log[..lane.state.len()]);
@@ -425,7 +425,7 @@ impl Node {
         }
     }
 
-    /// Everything is logged, carried and released.
+    /// Logs, delivers and applies everything, until the replica has converged.
     fn heal(&mut self) {
         while !self.unlogged.is_empty() {
             self.log_part(0);
@@ -462,14 +462,14 @@ fn parts_of(lane: &Shard) -> BTreeMap<TransactionKey, BTreeSet<ShardId>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
     #[test]
-    fn nobody_sees_half_of_a_transaction(steps in steps()) {
+    fn readers_never_see_half_of_a_cross_shard_transaction(steps in steps()) {
         let mut node = Node::new();
         for step in &steps {
             node.step(step);
             node.check();
         }
         node.heal();
-        // Nothing more is written that could say what the others have.
+        // A wiped shard must recover even though no new write reveals the progress of the other shards.
         for shard in 0..SHARDS {
             node.persist_whole();
             node.crash_and_wipe(shard);
@@ -478,9 +478,9 @@ proptest! {
     }
 }
 
-/// The random steps must produce forced releases, late releases and snapshots of single shards.
+/// The random steps must produce full buffers, cancelled two-phase applies, and snapshots of single shards.
 #[test]
-fn random_steps_cover_forced_releases_late_releases_and_snapshots() {
+fn random_steps_cover_full_buffers_cancelled_applies_and_snapshots() {
     use proptest::strategy::ValueTree;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let (mut forced, mut refused, mut snapshots, mut half_wiped) = (0, 0, 0, 0);

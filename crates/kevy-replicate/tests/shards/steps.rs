@@ -18,7 +18,7 @@ pub(super) enum Step {
     Persist(u16),
     PersistAll,
     CrashReplica,
-    /// A shard has lost its files; the others do not know which parts they have.
+    /// The replica crashes and this shard loses its files. The other shards forget which transaction parts they have applied.
     CrashAndWipe(u16),
     Pass(u64),
 }
@@ -54,7 +54,7 @@ pub(super) fn transaction(entry: &Bytes) -> Option<(TransactionKey, Vec<ShardId>
     Some((key, part.participants))
 }
 
-/// Below which number all transactions are settled, as far as the parts in a log say it.
+/// The sequence number below which all transactions are logged on every shard, according to the parts in `log`.
 pub(super) fn settled_in(log: &[Bytes]) -> u64 {
     let said = log.iter().map(|entry| match Entries::of(entry).next() {
         Some(Ok(Entry::Part(part, _))) => part.settled_below,
@@ -63,7 +63,7 @@ pub(super) fn settled_in(log: &[Bytes]) -> u64 {
     said.max().unwrap_or(0)
 }
 
-/// What a state says of transactions, but for those that are settled.
+/// Lists the transactions in `state` from `settled_below` on, which may still be incomplete on other shards.
 pub(super) fn contained(
     state: &[Bytes],
     settled_below: u64,

@@ -1,7 +1,7 @@
 //! A primary and a replica of one shard, whose state is the list of entries they have applied, and a wire between them.
 //!
-//! What is on the wire is bounded as a socket's buffer is. Whatever the replica's state becomes is compared with what the
-//! branch that its position names has really written.
+//! The wire has a bounded buffer, like a socket. The replica's state is always compared with the entries that were
+//! really written on its history branch.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kevy_proto::ids::{ShardId, TransactionId};
@@ -17,7 +17,7 @@ use kevy_replicate::{
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// What the wire holds at most in the direction of the replica.
+/// The capacity of the simulated connection towards the replica.
 pub(crate) const WIRE_BYTES: usize = 4096;
 /// How much of a snapshot the primary makes in one step.
 const SNAPSHOT_STEP_BYTES: usize = 512;
@@ -32,12 +32,12 @@ pub(crate) fn effects(number: u64, padding: usize) -> Bytes {
     out.freeze()
 }
 
-/// A transaction's part.
+/// Encodes one shard's part of a cross-shard transaction.
 pub(crate) fn part(sequence: u64, participants: &[u16]) -> Bytes {
     part_of(sequence, 0, participants)
 }
 
-/// A transaction's part that says which others are settled.
+/// Like `part`, and declares the transactions below `settled_below` as logged on all their shards.
 pub(crate) fn part_of(sequence: u64, settled_below: u64, participants: &[u16]) -> Bytes {
     let part = TransactionPart {
         id: TransactionId {
@@ -87,7 +87,7 @@ pub(crate) struct Replica {
     pub(crate) sink: Sink,
     pub(crate) state: Vec<Bytes>,
     new_state: Option<BytesMut>,
-    /// Whether the replica takes its time to apply entries and to put snapshots in place.
+    /// Whether the replica delays applying entries and installing snapshots.
     pub(crate) lazy: bool,
     to_apply: Vec<Incoming>,
     to_install: bool,
@@ -112,7 +112,7 @@ pub(crate) struct World {
     pub(crate) primary: Primary,
     pub(crate) replica: Replica,
     pub(crate) wire: Wire,
-    /// What each branch has written, from the very first entry.
+    /// The complete list of entries on each history branch.
     pub(crate) truth: BTreeMap<HistoryId, Vec<Bytes>>,
     pub(crate) backlog_bytes: usize,
     /// Whether connections can be made.
@@ -152,7 +152,7 @@ impl World {
         world
     }
 
-    /// A new branch sets out from what the primary has.
+    /// Starts a new history branch at the primary's current state.
     pub(crate) fn lead(&mut self, epoch: Epoch) {
         self.branches += 1;
         let id = HistoryId(0x1000 + self.branches);
@@ -183,7 +183,7 @@ impl World {
         replica.persisted = (replica.sink.position().cloned(), replica.state.clone());
     }
 
-    /// The primary forgets what it has not persisted, and begins a branch.
+    /// Restarts the primary from its persisted entries, on a new history branch.
     pub(crate) fn crash_primary(&mut self, epoch: Epoch) {
         self.cut();
         let log = &mut self.primary.log;
@@ -195,7 +195,7 @@ impl World {
         self.lead(epoch);
     }
 
-    /// The replica forgets what it has not persisted.
+    /// Restarts the replica from its persisted state.
     pub(crate) fn crash_replica(&mut self) {
         self.cut();
         let (position, state) = self.replica.persisted.clone();
@@ -205,7 +205,7 @@ impl World {
         self.replica.reports = reports;
     }
 
-    /// The connection ends; what is on the wire is lost.
+    /// Breaks the connection, and drops the bytes in transit.
     pub(crate) fn cut(&mut self) {
         let wire = std::mem::take(&mut self.wire);
         if let Some(link) = wire.source_link {
@@ -226,7 +226,7 @@ impl World {
         self.drain_replica();
     }
 
-    /// Hands the primary's bytes to the wire, and makes a piece of a snapshot.
+    /// Advances the running snapshots by one chunk, and moves the primary's output onto the wire.
     pub(crate) fn send(&mut self) {
         let wants: Vec<_> = self.primary.source.wants_snapshot().collect();
         for link in wants {
@@ -378,7 +378,7 @@ impl World {
         }
     }
 
-    /// The replica's state is what its position says: the beginning of what that branch wrote.
+    /// Asserts that the replica holds exactly the entries of its history branch up to its offset.
     pub(crate) fn check(&self) {
         let Some(position) = self.replica.sink.position() else {
             return;
@@ -397,7 +397,7 @@ impl World {
         );
     }
 
-    /// What the primary takes for replicated is on the replica.
+    /// Asserts that the replica has every entry that the primary counts as acknowledged.
     pub(crate) fn check_acknowledged(&self) {
         let connected = self.wire.source_link.is_some() && self.wire.sink_link.is_some();
         let acked = self.primary.source.acknowledged_offset(1, false);

@@ -1,4 +1,4 @@
-//! Asks the Redis that this node follows whether fields of hashes exist, where its stream does not tell.
+//! Asks the upstream Redis whether hash fields exist, when its replication stream leaves that ambiguous.
 
 use crate::base::Env;
 use crate::replication::Replication;
@@ -10,10 +10,10 @@ use kevy_proto::resp::encode_request;
 use kevy_proto::time::Instant;
 use std::time::Duration;
 
-/// How long the Redis has for an answer. A cut-over waits for it.
+/// The timeout for the answer. A promotion waits for a pending lookup.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A question about fields. At most one is under way.
+/// The state of a field lookup. At most one runs at a time.
 #[derive(Debug)]
 pub(super) enum Lookup {
     Asked {
@@ -26,7 +26,7 @@ pub(super) enum Lookup {
 }
 
 impl Replication {
-    /// Asks for these fields. [`Self::take_field_lookup`] has the answer.
+    /// Sends an `HEXISTS` to the Redis for each field. [`Self::take_field_lookup`] returns the result.
     pub(crate) fn look_fields_up(&mut self, env: &mut Env, fields: &[FieldId]) {
         let Some(address) = self.redis_upstream().map(ToString::to_string) else {
             return;
@@ -56,7 +56,7 @@ impl Replication {
         self.field_lookup_deadline().is_some()
     }
 
-    /// For each field that was asked for, whether the Redis has it. `None` if nothing was asked, and the reason if it has not told.
+    /// Returns whether each requested field exists on the Redis, or why the lookup failed. `None` if no lookup has finished.
     pub(crate) fn take_field_lookup(&mut self) -> Option<Result<Vec<bool>, String>> {
         match self.redis.as_mut()?.field_lookup.take()? {
             Lookup::Answered(fields) => Some(Ok(fields)),
@@ -93,7 +93,7 @@ impl Replication {
     }
 }
 
-/// Reads the replies to `HEXISTS`, between those to `AUTH` and `SELECT`.
+/// Parses the replies to `HEXISTS`, and skips those to `AUTH` and `SELECT`.
 fn existence(replies: &[u8]) -> Result<Vec<bool>, String> {
     let mut fields = Vec::new();
     for line in replies.split_inclusive(|byte| *byte == b'\n') {
@@ -117,7 +117,7 @@ mod tests {
     use super::existence;
 
     #[test]
-    fn one_refused_request_voids_the_whole_answer() {
+    fn an_error_other_than_wrongtype_fails_the_whole_field_lookup() {
         let answer = b"+OK\r\n:1\r\n+OK\r\n:0\r\n-WRONGTYPE no hash\r\n";
         assert_eq!(existence(answer), Ok(vec![true, false, false]));
         let refused = existence(b"-NOPERM sesame\r\n:0\r\n");

@@ -6,7 +6,7 @@ use crate::replication::{Context, Replication, Upstream};
 use kevy_proto::replication::Epoch;
 
 impl Replication {
-    /// Before this member leads: the servers that the group may be following.
+    /// Sets the Redis servers that the group may be following. Called before this member becomes primary.
     pub(crate) fn set_known_redis_addresses(&self, addresses: Vec<Upstream>) {
         *self.shared.redis.known.lock() = addresses;
     }
@@ -32,7 +32,7 @@ impl Replication {
         found.cloned()
     }
 
-    /// Records in the group's history that a link has begun or ended. The members reconnect, and resume.
+    /// Records in the replication history that the group has started or stopped following a Redis. The members then reconnect and resume.
     pub(super) fn log_link(&mut self, cx: &mut Context<'_>) {
         let branch = group_branch(self.redis_upstream(), cx.env.rng().next_u64());
         self.stream_appended(cx.log);

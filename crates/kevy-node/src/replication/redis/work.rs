@@ -1,4 +1,5 @@
-//! What comes over the link: a snapshot goes to the spool, and from there, like the stream, to whoever applies it.
+//! Handles the data from an upstream Redis. A snapshot is first spooled to a file. Its chunks, and then the stream's
+//! commands, are handed to the shard to apply.
 
 use super::{Load, Redis, RedisStep};
 use crate::base::Env;
@@ -11,7 +12,7 @@ use kevy_log::DiskResult;
 use kevy_proto::replication::Epoch;
 use kevy_replicate::psync::{Effect, Psync, Work};
 
-/// How many units wait for the log one by one. Later ones join the last.
+/// How many applied groups of commands are tracked separately until they are logged. Further ones are merged into the last.
 const UNLOGGED_UNITS: usize = 64;
 /// How much of a snapshot a turn checks or loads.
 const SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024;
@@ -112,8 +113,8 @@ impl Replication {
         }
     }
 
-    /// Whether something of the primary's can be applied. A replica's snapshot waits until the checkpoint is on disk.
-    /// `has_own` says that the shard has changes of its own for the primary's keys.
+    /// Whether data from the Redis can be applied now. On a replica, a snapshot waits until the checkpoint is on disk.
+    /// `has_own` means that the shard has deferred changes to apply.
     pub(crate) fn has_redis_work(&self, has_own: bool) -> bool {
         let Some(psync) = self.psync() else {
             return false;
@@ -136,7 +137,7 @@ impl Replication {
         self.is_stopping && self.psync().is_some_and(|psync| !psync.has_work())
     }
 
-    /// Whether all that came from a Redis is applied and logged, also the parts that the shard has put off.
+    /// Whether everything received from the Redis is applied and logged, including deferred changes.
     pub(in crate::replication) fn is_redis_at_rest(&self) -> bool {
         let has_deferred_work = self
             .redis
@@ -145,7 +146,7 @@ impl Replication {
         self.psync().is_none_or(Psync::is_at_rest) && !self.has_redis_work(has_deferred_work)
     }
 
-    /// The next thing to apply. [`Self::end_redis_work`] must follow.
+    /// The next snapshot chunk or commands to apply. [`Self::end_redis_work`] must follow.
     pub(crate) fn poll_redis_work(&mut self, env: &Env) -> Option<Work> {
         let has_work = self.has_redis_work(false);
         let redis = self.redis.as_mut().filter(|_| has_work)?;
@@ -161,7 +162,7 @@ impl Replication {
             .poll_work(env.large_value_bytes().unwrap_or(SNAPSHOT_BYTES_PER_TURN))
     }
 
-    /// A command may have stored another result than at the source. Returns how many have.
+    /// Counts a command whose result may differ from that on the Redis. Returns the new count.
     pub(crate) fn count_ambiguous_command(&mut self) -> u64 {
         self.redis.as_mut().map_or(0, |redis| {
             redis.ambiguous_commands += 1;
@@ -178,7 +179,7 @@ impl Replication {
         }
     }
 
-    /// A unit has ended. Its offset is acknowledged once `commits` are in the log.
+    /// Records that a group of commands was applied. Its offset is acknowledged to the Redis once `commits` are in the log.
     pub(crate) fn end_redis_unit(&mut self, mut commits: Dependencies, has_deferred_work: bool) {
         let offset = self.psync().and_then(Psync::applied_bytes);
         let Some(redis) = &mut self.redis else {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// How many scripts a link remembers having loaded at its member. Beyond that they are loaded again.
 const LOADED_SCRIPTS: usize = 1024;
-/// When libraries are sent again that the member has refused, for example because of its disk.
+/// The delay before function libraries are resent after the member has refused them, for example because its disk fails.
 const LIBRARIES_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// A reply for a client: the number of its request, and the bytes.
@@ -30,7 +30,7 @@ enum Expected {
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(super) client: ConnectionId,
-    /// The member's place in the table.
+    /// The member's index in the member list.
     pub(super) member: usize,
     pub(super) address: String,
     pub(super) slot: Option<Slot>,
@@ -45,7 +45,7 @@ pub(crate) struct Link {
     version: RespVersion,
     database: u32,
     scripts: BTreeSet<[u8; 40]>,
-    /// The version of the libraries that it was last sent, and when.
+    /// The version of the function libraries that was last sent to the member, and when.
     libraries: Option<(u64, Instant)>,
     has_refused_library: bool,
     /// The member may still watch keys for this connection.
@@ -92,7 +92,7 @@ impl Link {
             .push_back(reply.map_or(Expected::Discarded, Expected::Reply));
     }
 
-    /// Later replies come in this version of the protocol.
+    /// Sends `HELLO` if necessary, so that later replies use this RESP version.
     pub(crate) fn use_version(&mut self, version: RespVersion) {
         if std::mem::replace(&mut self.version, version) != version {
             let number = if version == RespVersion::V3 {
@@ -104,7 +104,7 @@ impl Link {
         }
     }
 
-    /// Later requests run in this database. A member that refuses it closes the connection.
+    /// Sends `SELECT` if necessary. A member that refuses the database closes the connection.
     pub(crate) fn use_database(&mut self, database: u32) {
         if std::mem::replace(&mut self.database, database) != database {
             self.send(&[b"SELECT", database.to_string().as_bytes()], None);
@@ -121,7 +121,7 @@ impl Link {
         }
     }
 
-    /// Sends the function libraries, unless the member has them as they are.
+    /// Sends the function libraries that have changed since they were last sent.
     pub(crate) fn share_libraries(&mut self, scripts: &Scripts, now: Instant) {
         let known = self
             .libraries
@@ -146,8 +146,8 @@ impl Link {
         }
     }
 
-    /// Before `WATCH` or `MULTI`, ends stale watches on the member unless the client `keeps` them. `will_watch` says
-    /// whether the next request leaves any.
+    /// Sends `UNWATCH` before `WATCH` or `MULTI` if the member has stale watches. `keeps` means that the client still
+    /// needs them. `will_watch` says whether keys are watched after the next request.
     pub(crate) fn settle_watches(&mut self, keeps: bool, will_watch: bool) {
         if std::mem::replace(&mut self.is_watching, will_watch) && !keeps {
             self.send(&[b"UNWATCH"], None);
@@ -169,7 +169,7 @@ impl Link {
         }
     }
 
-    /// Whether the member may have got a request of the client.
+    /// Whether any request of the client may have reached the member.
     pub(super) fn has_sent(&self) -> bool {
         self.held.is_none()
     }
@@ -178,10 +178,10 @@ impl Link {
         self.expected.is_empty()
     }
 
-    /// Takes bytes of the member, and appends the replies that are whole.
+    /// Decodes bytes from the member, and appends the complete replies to `replies`.
     ///
     /// # Errors
-    /// Why the link cannot go on.
+    /// If the member refuses the greeting or violates the protocol. The link must then be closed.
     pub(super) fn take_bytes(
         &mut self,
         bytes: &[u8],
@@ -218,7 +218,7 @@ impl Link {
         Ok(())
     }
 
-    /// The link is over: every request without a reply gets an error, and is never sent again.
+    /// Ends the link. Every unanswered request gets an error, and is never resent.
     pub(super) fn fail(self, was_sent: bool, replies: &mut VecDeque<Relayed>) {
         let address = &self.address;
         let error = if was_sent {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_sent_has_an_unknown_outcome() {
+    fn a_request_in_flight_when_the_link_fails_is_reported_as_having_an_unknown_outcome() {
         let (mut link, mut replies) = (link(), VecDeque::new());
         link.take_bytes(b"+OK\r\n%0\r\n:1\r\n", &mut replies)
             .unwrap();

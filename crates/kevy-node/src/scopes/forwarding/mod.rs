@@ -1,7 +1,7 @@
 //! `[cluster] forward`: the connections over which this shard's clients reach the members that write their keys.
 //!
-//! Each client has a connection of its own to each such member's client port. So blocking commands, `WATCH` and `WAIT` mean there
-//! what they mean here, and a slow client holds up nobody else.
+//! Each client has its own connection to each such member's client port. So blocking commands, `WATCH` and `WAIT` keep
+//! their semantics, and a slow client delays no other client.
 
 mod link;
 
@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The highest bit in the number of a forwarding connection.
 const FORWARDING: u64 = 1 << 60;
-/// How many connections are being made at once, to one member and to all. The host has few places
-/// for that, which peers need too.
+/// The limits on concurrent connection attempts, per member and in total. The host allows only a few, and the links
+/// between members need them too.
 const CONNECTS_PER_MEMBER: usize = 2;
 const CONNECTS: usize = 6;
 
-/// Whether a connection that was asked for with this number forwards a client's commands.
+/// Whether `number` identifies an outgoing connection that forwards a client's commands.
 pub fn is_of_forwarding(number: u64) -> bool {
     number >> 60 == 1
 }
@@ -51,7 +51,7 @@ impl Forwarding {
         self.links.get(&number).map_or(0, Link::unsent_bytes)
     }
 
-    /// Lets `write` queue requests on a client's link to a member, which is made if there is none. Returns its number.
+    /// Calls `write` to queue requests on the client's link to `member`, creating the link if necessary. Returns the link's number.
     pub(crate) fn send(
         &mut self,
         env: &mut Env,
@@ -90,7 +90,7 @@ impl Forwarding {
         self.replies.pop_front()
     }
 
-    /// Ends a link. What it has not had a reply to gets an error.
+    /// Closes a link. Its unanswered requests get an error.
     pub(crate) fn abandon(&mut self, env: &mut Env, number: u64, reason: &str) {
         let Some(link) = self.links.remove(&number) else {
             return;
@@ -118,7 +118,7 @@ impl Forwarding {
         }
     }
 
-    /// A client is gone. What it has sent still runs.
+    /// Closes the links of a disconnected client. A link with pending requests stays open until they have run.
     pub(crate) fn forget_client(&mut self, env: &mut Env, client: ConnectionId) {
         let own = self.by_client.range((client, 0)..=(client, usize::MAX));
         for number in own.map(|(_, number)| *number).collect::<Vec<_>>() {

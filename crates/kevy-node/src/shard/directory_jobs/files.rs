@@ -11,14 +11,14 @@ use kevy_proto::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How many bytes of a dump may wait for the disk before the walk pauses.
+/// The dump pauses once this many bytes are waiting for the disk.
 const UNWRITTEN_BYTES: usize = 1024 * 1024;
 /// How long save points wait after a failure, as in Redis.
 const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// How long a dump waits for stores that are in the middle of a change.
+/// The delay before a dump is retried while the stores do not hold a complete dataset.
 const RETRY_AFTER_CHANGE: Duration = Duration::from_millis(1);
 
-/// A dump on its way into the temporary file.
+/// An RDB dump that is being written to the temporary file.
 #[derive(Debug)]
 pub(super) struct DumpFile {
     dump: Dump,
@@ -48,7 +48,7 @@ pub(super) fn sweep(listing: &Listing) -> Vec<Step> {
     let stale = listing.names.iter().filter(is_stale);
     let mut steps: Vec<_> = stale.map(|name| remove(name)).collect();
     if listing.names.iter().any(|name| name == UNFINISHED_FILE) {
-        // Writing the marker syncs the directory, so the marker outlives what it marks.
+        // Rewriting the marker syncs the directory, so the stale files are durably removed before their marker is.
         steps.extend([create(UNFINISHED_FILE), remove(UNFINISHED_FILE)]);
     }
     steps
@@ -91,7 +91,7 @@ impl Shard {
     }
 
     pub(super) fn steps_after_failed_save(&self, job: &Job) -> VecDeque<Step> {
-        // In another server's directory the file may be that server's.
+        // If another server has locked the directory, the temporary file may belong to it and must stay.
         let is_ours = self.claim_directory().is_ok();
         let mut steps = VecDeque::from_iter(is_ours.then(|| remove(&self.temporary_file())));
         if job.request == (DirectoryRequest::Shutdown { is_forced: false }) {
@@ -148,7 +148,7 @@ impl Shard {
         job.dump.take_if(is_done).is_some()
     }
 
-    /// A save has ended.
+    /// Records and logs the outcome of an RDB save.
     pub(super) fn note_saved(&mut self, job: &Job) {
         let now = self.env.now();
         let mut status = self.durability.saving().status.lock();
@@ -170,7 +170,7 @@ impl Shard {
         self.publish_admission();
     }
 
-    /// The save before a shutdown has ended. As in Redis, the server stays if it has failed.
+    /// Shuts down after the final save. As in Redis, the server keeps running if the save failed, unless the shutdown is forced.
     pub(super) fn end_last_save(&mut self, job: &Job, is_forced: bool) -> Option<ErrorReply> {
         self.note_saved(job);
         if job.fault.is_some() && !is_forced {
@@ -200,7 +200,7 @@ impl Shard {
         let names = listing.names.iter();
         let newest = names.filter_map(|name| Files::generation_of(name)).max();
         let directory_jobs = &mut self.lifecycle.directory_jobs;
-        // Generation 1 is that of a log with which the process may have started.
+        // Generation 1 is skipped, because the process may have started with a log of that generation.
         let last = directory_jobs.generation.max(newest.unwrap_or(0)).max(1);
         directory_jobs.generation = last.saturating_add(1);
         let (generation, run) = (directory_jobs.generation, self.env.rng().next_u64());

@@ -1,7 +1,8 @@
-//! What shard 0 does for the whole process with its data directory: saves without a log, also before a shutdown, and switching
-//! the log on or off. One job runs at a time, as a list of steps.
+//! Jobs on the data directory that shard 0 runs for the whole process: RDB saves, including the one before a shutdown,
+//! and switching the log on or off. One job runs at a time, as a list of steps.
 //!
-//! A layout in the directory always names the newest data: a save removes it, and a log that is switched on gets it last.
+//! If the layout file exists, the log that it names has the newest data. So an RDB save removes that file, and
+//! switching the log on writes it last.
 
 mod files;
 mod phases;
@@ -25,13 +26,13 @@ use std::sync::atomic::Ordering::SeqCst;
 pub(super) struct DirectoryJobs {
     job: Option<Job>,
     waiting: VecDeque<(DirectoryRequest, Option<Caller>)>,
-    /// Clients whose `REPLICAOF` waits for the log.
+    /// Clients whose `REPLICAOF` waits until the log is switched on.
     followers: Vec<(Caller, RoleRequest)>,
-    /// An operation on a file that the host has not taken yet.
+    /// A disk operation that the host has not polled yet.
     operation: Option<DiskOperation>,
     /// A disk operation is under way.
     is_disk_busy: bool,
-    /// No save point counts before this, after a failure.
+    /// After a failure, automatic saves wait until this time.
     retry_at: Instant,
     /// The highest generation number of log files that this process has used. Numbers are never reused, because hosts
     /// cache open files by name.
@@ -43,9 +44,9 @@ struct Job {
     request: DirectoryRequest,
     callers: Vec<Caller>,
     steps: VecDeque<Step>,
-    /// The question that all shards were asked, and how many have not answered.
+    /// The id of the request that was sent to all shards, and the number of missing answers.
     asked: Option<(TransactionId, u16)>,
-    /// Some shard has answered it with a failure.
+    /// Some shard has answered that request with a failure.
     has_failed_answer: bool,
     dump: Option<DumpFile>,
     /// The changes that all stores had counted when the dump began.
@@ -62,15 +63,15 @@ enum Step {
     WriteDump,
     /// Remove the log's layout file, since the dump is newer.
     RetireLog,
-    /// Remove the log files that the layout does not name.
+    /// Remove the log files that the layout file does not refer to.
     Sweep,
-    /// Adds the steps that begin a log.
+    /// Add the steps that create a new log.
     PlanLog,
     /// The node takes a snapshot.
     Snapshots,
-    /// The layout names the new log.
+    /// Mark the log as on, now that the layout file refers to it.
     AdoptLog,
-    /// The log has ended: nothing waits for it any more.
+    /// Make the stores stop waiting for the log, which is now closed.
     ForgetLogs,
 }
 
@@ -101,7 +102,7 @@ impl DirectoryJobs {
         self.operation.take()
     }
 
-    /// Whether the answers to this question are for a job.
+    /// Whether the running job is waiting for the answers to request `id`.
     pub(super) fn has_asked(&self, id: TransactionId) -> bool {
         let asked = self.job.as_ref().and_then(|job| job.asked);
         asked.is_some_and(|(asked, _)| asked == id)
@@ -119,7 +120,7 @@ impl DirectoryJobs {
 }
 
 impl Shard {
-    /// Takes the steps that are due.
+    /// Runs the queued jobs until one has to wait.
     pub(super) fn drive_directory_jobs(&mut self) {
         while !self.is_shutting_down() {
             let job = self.lifecycle.directory_jobs.job.take();
@@ -134,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Returns whether the job has to wait. If not, it is over.
+    /// Runs the steps of `job`. Returns true if it has to wait, and false if it has finished.
     fn advance_job(&mut self, job: &mut Job) -> bool {
         if let Some(fault) = self.fault_of_new_log(job) {
             job.asked = None;
@@ -160,7 +161,7 @@ impl Shard {
         true
     }
 
-    /// Returns the step if it is to be taken again later.
+    /// Runs one step. Returns the step if it must be repeated later.
     fn take_step(&mut self, job: &mut Job, step: Step) -> Result<Option<Step>, String> {
         match step {
             Step::All(phase) => self.ask_all_for(job, Some(phase)),
@@ -235,7 +236,7 @@ impl Shard {
         }
     }
 
-    /// An operation of a job has ended.
+    /// Handles a completed disk operation of the running job.
     pub(super) fn handle_directory_job_disk(&mut self, result: &DiskResult) {
         self.lifecycle.directory_jobs.is_disk_busy = false;
         if let Err(fault) = result
@@ -248,7 +249,7 @@ impl Shard {
         self.drive_directory_jobs();
     }
 
-    /// Begins a dump of a moment at which no command is at work, and counts the changes that it holds.
+    /// Begins a dump, and returns it with the change count that it covers. `None` while the stores do not hold a complete dataset.
     fn dump_now(&mut self) -> Option<(Dump, u64)> {
         self.latch_all();
         self.stores.refresh_admission();

@@ -1,4 +1,4 @@
-//! The steps of jobs that all shards take together, and each shard's part in them.
+//! The phases of a save or a log switch that every shard has to run.
 
 use super::{Job, Step};
 use crate::base::Caller;
@@ -19,7 +19,7 @@ pub(super) fn end_of_log() -> impl Iterator<Item = Step> {
 }
 
 impl Shard {
-    /// Asks every shard for a phase, or without one for a snapshot.
+    /// Asks every shard to run `phase`, or with `None` requests a snapshot.
     pub(super) fn ask_all_for(&mut self, job: &mut Job, phase: Option<DirectoryPhase>) {
         let id = self.env.new_transaction_id();
         (job.asked, job.has_failed_answer) = (Some((id, self.shards())), false);
@@ -66,7 +66,7 @@ impl Shard {
         }
     }
 
-    /// This shard's part in a phase.
+    /// Runs a phase on this shard, and answers `caller` when it is done.
     pub(in crate::shard) fn take_phase(&mut self, caller: Caller, phase: DirectoryPhase) {
         match phase {
             DirectoryPhase::Pause => self.pause_for_shutdown(true),
@@ -87,7 +87,7 @@ impl Shard {
         self.reply(caller, Answer::Done);
     }
 
-    /// Continues the end of the log. Called once per turn.
+    /// Continues closing the log. Called once per turn.
     #[cold]
     pub(in crate::shard) fn advance_closing(&mut self) {
         self.log_all();

@@ -50,7 +50,8 @@ impl Shard {
         self.drive_directory_jobs();
     }
 
-    /// A server with save points is meant to keep its data. It switches its log on to become a replica, as it does at a start.
+    /// Handles a role change on a server that persists through save points. To become a replica it first switches its
+    /// log on, as it would at startup.
     pub(in crate::shard) fn change_role_with_log(
         &mut self,
         caller: Caller,

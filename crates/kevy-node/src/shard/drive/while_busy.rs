@@ -1,4 +1,4 @@
-//! The part of the loop that goes on in the middle of a slow script.
+//! The reduced event loop that runs during a slow script.
 
 use super::{MESSAGES_PER_TURN, Pending, READ_BUFFER_BYTES, send_messages, send_replies};
 use crate::base::Slot;
@@ -20,7 +20,7 @@ pub(super) fn serve_while_busy<H: Host + 'static>(
     shard.set_busy_handler(move |shard| {
         // The buffer is allocated only now, since most shards never meet a slow script.
         buffer.resize(READ_BUFFER_BYTES, 0);
-        // The session that runs the script is not in the table, so it stays queued for output until it returns.
+        // The session that runs the script is absent from the client table. Its output stays queued until the script ends.
         let announced: Vec<Slot> =
             std::iter::from_fn(|| shard.env.sockets().poll_output()).collect();
         let (present, at_work): (Vec<Slot>, _) = announced.into_iter().partition(|slot| {
@@ -29,7 +29,7 @@ pub(super) fn serve_while_busy<H: Host + 'static>(
         present
             .into_iter()
             .for_each(|slot| shard.env.sockets().announce(slot));
-        // A client that has just moved here may be the one to end the script.
+        // Accept sessions that have just moved to this shard, since one of them may send `SCRIPT KILL`.
         if shard.clients.has_mail(&shard.env) {
             shard.clients.adopt_mailed_sessions(&mut shard.env);
         }
@@ -68,14 +68,14 @@ fn handle_while_busy<H: Host>(
 ) -> Option<Event> {
     match event {
         Event::Connected { slot, peer } => shard.handle_connected(slot, peer),
-        // Other nodes wait for the script's end.
+        // Input from other servers waits until the script ends.
         Event::Readable(slot) if shard.owner_of(slot) != Owner::Clients => return Some(event),
         Event::Readable(slot) => {
             if !read_while_busy(shard, host, slot, buffer) {
                 return Some(Event::Readable(slot));
             }
         }
-        // What a script has half done cannot be saved, so it runs to its end, as in Redis.
+        // A half-finished script must not be saved, so it runs to its end, as in Redis.
         Event::ShutdownRequested if shard.durability.has_save_points(&shard.env) => {
             return Some(event);
         }
@@ -89,7 +89,7 @@ fn handle_while_busy<H: Host>(
     None
 }
 
-/// Reads `slot` in the middle of a script; whether there is nothing left to be done for it afterwards.
+/// Reads `slot` during a slow script. Returns false if it must be read again after the script.
 fn read_while_busy<H: Host>(
     shard: &mut Shard,
     host: &RefCell<H>,

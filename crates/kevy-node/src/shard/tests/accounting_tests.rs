@@ -1,10 +1,10 @@
-//! `used_memory` is compared with what the allocator has handed out, so that no structure goes uncounted or keeps its room.
+//! Compares `used_memory` with the allocator's count, to find structures that are not counted or not freed.
 
 use super::memory_tests::field;
 use super::*;
 use std::time::Duration;
 
-/// What may stay allocated for good: buffers of a shard and of a session, and the statistics of commands.
+/// The memory that may stay allocated permanently: shard and session buffers, and command statistics.
 const FIXED_BYTES: i64 = 96 << 10;
 
 /// A process with an administrator, and the client whose requests are measured.
@@ -31,7 +31,7 @@ impl Scale {
         scale
     }
 
-    /// Sends requests, and lets the shards give back their buffers.
+    /// Sends requests, and advances the time so that the shards release their buffers.
     fn send(&mut self, client: usize, requests: &[impl AsRef<str>]) {
         let measured = allocation_counter::measure(|| {
             for request in requests {
@@ -56,7 +56,7 @@ impl Scale {
         self.allocated_bytes += measured.bytes_current;
     }
 
-    /// What is counted, and what is allocated.
+    /// Returns `used_memory` and the number of bytes actually allocated.
     fn read(&mut self) -> (i64, i64) {
         (
             field(&mut self.process, self.clients[0], "used_memory") as i64,
@@ -65,7 +65,7 @@ impl Scale {
     }
 }
 
-/// Checks that what `requests` allocate is counted, and that `undo` frees it. Returns what is wrong.
+/// Checks that the memory that `requests` allocate is counted, and that `undo` frees it. Returns a description of any failure.
 fn check(name: &str, requests: impl IntoIterator<Item = String>, undo: &[&str]) -> Option<String> {
     let mut scale = Scale::new();
     let before = scale.read();
@@ -75,15 +75,14 @@ fn check(name: &str, requests: impl IntoIterator<Item = String>, undo: &[&str]) 
     let (counted, allocated) = (after.0 - before.0, after.1 - before.1);
     scale.send(0, undo);
     let kept = scale.allocated_bytes - before.1;
-    // The count has the allocator's rounding and the allowance for its pages, which these sizes lack.
+    // `used_memory` may be higher, because it includes the allocator's rounding and page overhead and the measured sizes do not.
     let expected = allocated * 9 / 10..allocated * 14 / 10;
     let is_right = allocated > 3 * FIXED_BYTES && expected.contains(&counted) && kept < FIXED_BYTES;
     (!is_right)
         .then(|| format!("{name}: {counted} of {allocated} bytes are counted, and {kept} are kept"))
 }
 
-/// The requests of `template` for the given number of keys and elements. It names a key `K`, an
-/// element `E` and its number `N`.
+/// Expands `template` for each key and element. `K` stands for the key, `E` for the element and `N` for its number.
 fn filled(template: &str, keys: usize, elements: usize, bytes: usize) -> Vec<String> {
     let request = |line: &str, key: usize, number: usize| {
         let word = |word| match word {
@@ -142,7 +141,7 @@ fn values_of_every_type_and_size_are_counted() {
 }
 
 #[test]
-fn short_strings_and_their_deadlines_are_counted_and_freed_as_they_go() {
+fn short_strings_and_their_deadlines_are_counted_and_freed_by_del() {
     for template in ["SET K 1", "SET K 1 EX 1000"] {
         let keys = filled("K", 10_000, 1, 1).join(" ");
         let fault = check(

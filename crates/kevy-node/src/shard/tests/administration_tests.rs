@@ -1,5 +1,5 @@
-//! Slow log, latencies, counters and settings, on one shard and over several. Without a clock of the host commands take no
-//! time, so what is logged depends on nothing but the requests. Texts are those of redis-server 7.0.15.
+//! Tests of the slow log, latencies, counters and settings, on one shard and on several. Commands take no time without
+//! a host clock, so the results are deterministic. The expected texts are those of redis-server 7.0.15.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn the_slow_log_has_each_request_once_wherever_it_ran() {
         }
         process.ask(client, "MSET a 1 b 2 c 3");
         process.ask(client, "CONFIG SET slowlog-log-slower-than -1");
-        // The entries are the reset, the name, a SET for each shard, and MSET.
+        // The entries are `SLOWLOG RESET`, `CLIENT SETNAME`, a `SET` for each shard, and `MSET`.
         let length = process.ask(client, "SLOWLOG LEN");
         let expected = i64::from(shards) + 3;
         assert_eq!(length, format!(":{expected}\r\n"), "{shards} shards");
@@ -57,7 +57,7 @@ fn the_slow_log_has_each_request_once_wherever_it_ran() {
 }
 
 #[test]
-fn exec_is_not_logged_but_what_it_runs_is() {
+fn the_slow_log_has_the_commands_of_a_transaction_but_not_exec() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 32);
         let client = process.connect(0, 0, ConnectionKind::Main);
@@ -80,7 +80,7 @@ fn exec_is_not_logged_but_what_it_runs_is() {
 }
 
 #[test]
-fn a_request_that_was_blocked_is_logged_when_it_is_served() {
+fn a_blocked_request_enters_the_slow_log_when_it_is_served() {
     for shards in 1..4 {
         let mut process = Process::new(shards, 33);
         let client = process.connect(0, 0, ConnectionKind::Main);

@@ -26,7 +26,7 @@ impl Process {
         self.take(client)
     }
 
-    /// Ends a turn of the client's shard while the others stand still.
+    /// Runs only the client's shard, and returns the client's output.
     pub(super) fn output_of(&mut self, (shard, slot): Client) -> String {
         let shard = &mut self.shards[usize::from(shard)];
         shard.replicate();
@@ -44,7 +44,7 @@ impl Process {
     }
 }
 
-/// Two shards, two clients of the first, and a key of each.
+/// Creates two shards, two clients on shard 0, and one key for each shard.
 fn two_shards() -> (Process, [Client; 2], [String; 2]) {
     let mut process = Process::new(2, 0);
     let clients = [0, 1].map(|slot| process.connect(0, slot, ConnectionKind::Main));
@@ -108,7 +108,7 @@ fn a_single_request_wakes_no_other_shard() {
 }
 
 #[test]
-fn the_owner_runs_a_long_pipeline_while_the_sender_serves_others() {
+fn a_long_pipeline_runs_on_the_shard_of_its_keys_while_the_clients_shard_serves_others() {
     let (mut process, [client, other], [near, far]) = two_shards();
     process.send(client, &encode(&vec![format!("SET {far} 1"); 100]));
     process.send(other, &encode(&[format!("INCR {near}")]));
@@ -131,7 +131,7 @@ fn a_multi_key_command_sees_the_batches_queued_before_it() {
 }
 
 #[test]
-fn a_held_store_delays_only_the_clients_that_need_it() {
+fn a_latched_store_delays_only_the_clients_that_need_it() {
     let (mut process, [client, other], [near, far]) = two_shards();
     let third = process.connect(0, 2, ConnectionKind::Main);
     assert!(process.shards[1].stores.try_latch(ShardId(1)));
@@ -170,7 +170,7 @@ fn a_full_queue_loses_no_request() {
 }
 
 #[test]
-fn a_blocked_client_is_served_between_the_units_of_a_pipeline() {
+fn a_blocked_client_is_served_between_exec_and_the_next_pipelined_command() {
     for is_ordered in [false, true] {
         let (mut process, [client, waiter], [near, far]) = two_shards();
         let first = if is_ordered { &near } else { &far };
@@ -194,7 +194,7 @@ fn a_blocked_client_is_served_between_the_units_of_a_pipeline() {
 }
 
 #[test]
-fn an_element_that_a_waiter_moves_goes_to_the_next_waiter_first() {
+fn an_element_moved_by_brpoplpush_reaches_a_blocked_client_before_the_next_pipelined_command() {
     let (mut process, [client, mover], [near, far]) = two_shards();
     let (waiter, target) = (
         process.connect(0, 2, ConnectionKind::Main),
@@ -209,7 +209,7 @@ fn an_element_that_a_waiter_moves_goes_to_the_next_waiter_first() {
 }
 
 #[test]
-fn a_confined_script_needs_no_other_store() {
+fn a_script_that_uses_only_declared_keys_runs_while_another_store_is_latched() {
     let (mut process, [client, _], [near, _]) = two_shards();
     assert!(
         process.shards[1].stores.try_permit() && process.shards[1].stores.try_latch(ShardId(1))
@@ -261,7 +261,7 @@ fn maxmemory_refuses_only_the_tail_of_a_pipeline_of_scripts() {
 }
 
 #[test]
-fn maxmemory_refuses_exactly_the_requests_behind_a_large_allocation() {
+fn maxmemory_refuses_exactly_the_requests_after_a_large_allocation() {
     let (mut process, [client, _], [near, far]) = two_shards();
     process.ask(
         client,
@@ -308,7 +308,7 @@ fn requests_are_still_batched_at_maxmemory() {
     assert!(!process.ask(client, "INFO stats").contains("evicted_keys:0"));
 }
 
-/// A client of shard 1 has sent 20 unconfined scripts, which are on their way to shard 0. The other client is of shard 1 too.
+/// Connects two clients to shard 1. The first sends 20 scripts with undeclared keys, which are delegated to shard 0 but have not run yet.
 fn delegating(script: &str) -> (Process, [Client; 2]) {
     let mut process = Process::new(2, 0);
     let clients = [0, 1].map(|slot| process.connect(1, slot, ConnectionKind::Main));
@@ -321,7 +321,7 @@ fn delegating(script: &str) -> (Process, [Client; 2]) {
 }
 
 #[test]
-fn shard_0_runs_the_unconfined_scripts_of_a_shard_that_had_to_wait() {
+fn after_lock_contention_scripts_with_undeclared_keys_are_delegated_to_shard_0() {
     let (mut process, [client, _]) = delegating("return(redis.call('incr','n'))");
     let replies = process.ask(client, "INCR n");
     assert!(
@@ -338,7 +338,7 @@ fn shard_0_runs_the_unconfined_scripts_of_a_shard_that_had_to_wait() {
 }
 
 #[test]
-fn delegated_scripts_that_are_not_admitted_are_refused_in_order() {
+fn delegated_scripts_run_in_order_until_maxmemory_refuses_the_rest() {
     let (mut process, [client, other]) =
         delegating("return(redis.call('setrange',ARGV[1],1000000,'x'))");
     process.settle();
@@ -377,7 +377,7 @@ fn a_delegated_script_inherits_nothing_from_the_last_client_of_shard_0() {
 }
 
 #[test]
-fn a_slow_script_refuses_a_queued_pipeline_whole_or_not_at_all() {
+fn a_queued_pipeline_gets_busy_errors_for_all_of_its_requests_or_for_none() {
     for (first_store, expected) in [(0, ":1\r\n"), (1, "-BUSY\r\n")] {
         let (mut process, [client, _], _) = two_shards();
         assert!(process.shards[1].stores.try_latch(ShardId(1)));
@@ -436,7 +436,7 @@ fn a_client_that_is_blocked_in_another_database_is_served_right_after_a_script()
 }
 
 #[test]
-fn publishers_wait_until_the_subscribers_shard_has_ended_its_turn() {
+fn a_fast_publisher_is_not_read_until_the_subscribers_shard_catches_up() {
     let (mut process, [publisher, _], _) = two_shards();
     let subscriber = process.connect(1, 0, ConnectionKind::Main);
     process.ask(subscriber, "SUBSCRIBE c");

@@ -1,4 +1,4 @@
-//! Clients that wait for keys: on one shard and over several, messages in random order. Texts are those of redis-server.
+//! Tests of blocking commands on one shard and on several, with messages in random order. The expected texts are those of redis-server.
 
 use super::*;
 use kevy_proto::time::Instant;
@@ -20,7 +20,7 @@ impl Process {
     }
 
     pub(super) fn assert_nobody_waits(&mut self) {
-        // A client that was served from one store leaves its other stores in their next cron.
+        // A client that was served from one store is removed from the other stores' wait lists by their next cron.
         self.shards.iter_mut().for_each(Shard::run_cron);
         self.assert_nothing_is_left();
         for shard in &self.shards {
@@ -65,7 +65,7 @@ fn everywhere(seed: u64, test: impl Fn(&mut Process, Client, Client, u16, u16)) 
     }
 }
 
-/// Requests that wait, what is pushed, and the reply.
+/// Test cases: a blocking request, the write that unblocks it, and the expected reply.
 fn waits(k: &str, d: &str) -> [(String, String, String); 10] {
     [
         (
@@ -237,7 +237,7 @@ fn blocked_clients_are_served_in_arrival_order() {
         }
         let pusher = process.connect(0, 20, ConnectionKind::Main);
         let thief = process.connect(shards - 1, 21, ConnectionKind::Main);
-        // Nobody who comes later overtakes those that wait.
+        // A later `LPOP` must not overtake the blocked clients.
         process.send(
             pusher,
             format!("RPUSH {k} 0 1\r\nLPOP {k}\r\nRPUSH {k} 2 3 4 5 6\r\n").as_bytes(),
@@ -356,7 +356,7 @@ fn a_blocked_move_to_a_wrong_type_fails_and_the_next_client_is_served() {
 }
 
 #[test]
-fn every_reader_of_a_stream_gets_an_entry_and_only_one_consumer_does() {
+fn a_new_stream_entry_wakes_every_xread_but_only_one_consumer_of_a_group() {
     everywhere(50, |process, first, other, owner, shards| {
         let k = key_on("k", owner, shards);
         let second = process.connect(0, 30, ConnectionKind::Main);

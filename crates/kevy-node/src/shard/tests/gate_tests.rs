@@ -13,7 +13,7 @@ fn a_read_does_not_show_a_write_before_it_is_logged() {
             let mut durable = Durable::start(shards, fsync, MemoryDisk::default(), 2);
             let [writer, reader] =
                 [0, 1].map(|slot| durable.process.connect(0, slot, ConnectionKind::Main));
-            // Only requests in arrays are decoded ahead.
+            // The fast path needs RESP arrays, since inline commands are not decoded in advance.
             let words = read.split(' ');
             let array = words
                 .clone()

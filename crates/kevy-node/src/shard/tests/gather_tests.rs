@@ -1,4 +1,4 @@
-//! `SORT` with patterns: what it looks at may be anywhere, and is seen at one moment.
+//! Tests of `SORT` with patterns, whose keys may be on any shard and must be read atomically.
 
 use super::*;
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::session::Session;
 
-/// Sends `request` and carries messages until its reply, or those of several requests, is complete: `replies` bytes of it.
+/// Sends `request`, delivers messages only until the reply is complete, and asserts that it equals `reply`.
 fn ask_only(process: &mut Process, client: Client, request: &str, reply: &str) {
     process.send(client, format!("{request}\r\n").as_bytes());
     let complete = |process: &Process| {
@@ -107,7 +107,7 @@ fn a_cycle_of_blocked_moves_completes_before_the_push_replies() {
 }
 
 #[test]
-fn replies_keep_their_order_and_later_requests_see_the_move() {
+fn requests_pipelined_after_a_push_reply_in_order_and_see_the_unblocked_blmove() {
     everywhere(|process, pusher, first, _, owner| {
         let shards = process.shards.len() as u16;
         let k = key_on("k", owner, shards);

@@ -1,4 +1,4 @@
-//! Nothing piles up: neither output nor expired keys.
+//! Tests that neither client output nor expired keys grow without bound.
 
 use super::*;
 

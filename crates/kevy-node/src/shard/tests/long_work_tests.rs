@@ -1,4 +1,4 @@
-//! A pipeline that writes to several stores, and arrives behind a slow command on the last of three.
+//! Tests of a pipeline that writes to several stores while a slow command occupies the last of three.
 
 use super::batch_tests::encode;
 use super::reload_tests::Durable;
@@ -12,12 +12,12 @@ const WIDE: Client = (0, Slot(0));
 const BYSTANDER: Client = (0, Slot(1));
 
 thread_local! {
-    /// The other shards, before and after they have run beside the slow command.
+    /// Holds the other shards until they run during the slow command. `AFTER` holds them afterwards.
     static BEFORE: Cell<Option<Durable>> = const { Cell::new(None) };
     static AFTER: Cell<Option<Durable>> = const { Cell::new(None) };
 }
 
-/// A clock that stands still. The other shards run when it is first read under the latch of the slow store.
+/// A frozen clock. Its first reading while the slow store is latched runs the other shards, which simulates concurrency.
 fn interrupting_clock() -> Instant {
     if let Some(mut durable) = BEFORE.take() {
         let stores = &mut durable.process.shards[0].stores;
@@ -86,13 +86,13 @@ fn assert_batches_resume(mut durable: Durable) {
 }
 
 #[test]
-fn a_pipeline_behind_a_running_slow_command_holds_up_no_other_client() {
+fn a_pipeline_that_waits_for_a_running_slow_command_delays_no_other_client() {
     for request in slow_requests() {
         let mut durable = start();
         let (_, slot) = durable.process.connect(2, 0, ConnectionKind::Main);
         let mut owner = durable.process.shards.pop().unwrap();
         BEFORE.set(Some(durable));
-        // The clock is read between a quick request and one that is timed alone.
+        // The `PING` makes the shard read the clock just before the slow request, which is timed separately.
         owner.handle_bytes(slot, &encode(&["PING".into(), request]));
         let mut durable = AFTER.take().expect("the command was interrupted");
         durable.process.shards.push(owner);
@@ -101,7 +101,7 @@ fn a_pipeline_behind_a_running_slow_command_holds_up_no_other_client() {
 }
 
 #[test]
-fn a_pipeline_behind_a_queued_slow_command_holds_up_no_other_client() {
+fn a_pipeline_that_waits_for_a_queued_slow_command_delays_no_other_client() {
     for request in slow_requests() {
         let mut durable = start();
         let client = durable.process.connect(0, 2, ConnectionKind::Main);

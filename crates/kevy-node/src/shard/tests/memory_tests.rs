@@ -1,4 +1,4 @@
-//! Large values: who frees them, and what renaming them logs.
+//! Tests of lazy freeing, compaction, eviction, and the logging of large values.
 
 use super::reload_tests::Durable;
 use super::*;
@@ -8,7 +8,7 @@ use crate::settings::AppendFsync;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// A host that frees when the test says so.
+/// A mock host that records calls, and frees values only when the test drops them.
 #[derive(Debug, Default)]
 struct Recorded {
     garbage: RefCell<Vec<Garbage>>,
@@ -140,7 +140,7 @@ fn tracked_keys_count_towards_maxmemory() {
 }
 
 #[test]
-fn under_an_lrm_policy_only_changes_end_the_idle_time_of_a_key() {
+fn under_an_lrm_policy_only_writes_reset_the_idle_time_of_a_key() {
     for (request, key, is_change) in [
         ("GET a", "a", false),
         ("MGET a b", "a", false),
@@ -224,7 +224,7 @@ fn a_snapshot_suspends_huge_pages_until_it_ends_or_the_keys_grow() {
 }
 
 #[test]
-fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
+fn clients_are_not_read_while_a_stalled_snapshot_buffers_too_many_old_values() {
     let mut durable = Durable::start(1, AppendFsync::Everysec, MemoryDisk::default(), 2);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);
     durable.ask(
@@ -233,7 +233,7 @@ fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
     );
     let digest = durable.ask(client, "DEBUG DIGEST");
     durable.process.ask(client, "BGSAVE");
-    // Turns in which the disk does nothing.
+    // Runs a request while the disk is stalled, and returns whether the client is still read.
     let mut is_read = |request: &str| {
         durable.process.ask(client, request);
         let now = durable.process.shards[0].env.now();
@@ -256,7 +256,7 @@ fn clients_are_not_read_while_a_snapshot_cannot_write_its_backlog() {
 }
 
 #[test]
-fn a_long_value_is_recovered_from_a_frame_of_its_own() {
+fn a_large_value_in_its_own_log_frame_survives_a_reload() {
     let mut durable = Durable::start(2, AppendFsync::Always, MemoryDisk::default(), 2);
     let client = durable.process.connect(0, 0, ConnectionKind::Main);
     let value = "v".repeat(70_000);

@@ -153,9 +153,9 @@ fn exec_aborts_before_any_command_runs_if_maxmemory_is_exceeded() {
     process.assert_nothing_is_left();
 }
 
-/// Transfers keep the sum, and readers of all accounts see it, whatever the order of messages.
+/// Transfers preserve the total balance, and every reader must see that total, in any order of messages.
 #[test]
-fn nobody_sees_half_of_an_exec() {
+fn no_client_sees_a_partially_executed_transaction() {
     for seed in 0..200 {
         let shards = 2 + (seed % 3) as u16;
         let mut process = Process::new(shards, seed);
@@ -205,7 +205,7 @@ fn nobody_sees_half_of_an_exec() {
     }
 }
 
-/// Two clients watch the same keys, read, and write: exactly one of them gets through.
+/// Two clients watch the same keys and then write them. Exactly one `EXEC` must succeed.
 #[test]
 fn one_of_two_optimistic_writers_wins() {
     for seed in 0..200 {
@@ -241,7 +241,7 @@ fn one_of_two_optimistic_writers_wins() {
     }
 }
 
-/// Each watches what the other one writes: whoever comes second must notice the first.
+/// Each client watches the key that the other writes, so the second `EXEC` must abort.
 #[test]
 fn clients_that_watch_each_others_writes_do_not_both_commit() {
     for seed in 0..200 {
@@ -365,7 +365,7 @@ fn exec_sees_a_change_of_any_watched_key_and_fails_after_a_refused_watch() {
 }
 
 #[test]
-fn what_is_queued_counts_towards_the_query_buffer_limit() {
+fn commands_queued_by_multi_count_towards_the_query_buffer_limit() {
     let mut process = Process::new(1, 28);
     process.shards[0]
         .env

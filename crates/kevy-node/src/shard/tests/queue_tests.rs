@@ -1,4 +1,4 @@
-//! Producers and consumers at random: nothing is lost, nothing comes twice.
+//! A randomized test of list producers and blocking consumers: no element is lost or delivered twice.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn push(kind: u64, a: &str, b: &str, one: u64) -> String {
     }
 }
 
-/// A process in which every fourth try to latch fails.
+/// A process in which a quarter of the attempts to latch a store fail.
 fn contended(shards: u16, seed: u64) -> Process {
     let mut process = Process::new(shards, seed);
     for shard in &mut process.shards {
@@ -28,7 +28,7 @@ fn contended(shards: u16, seed: u64) -> Process {
     process
 }
 
-/// Producers, consumers of all kinds, consumers that go: every element is delivered once, or still there.
+/// Mixes producers with consumers that block, time out and disconnect. Every element is delivered once, or is still in a list.
 #[test]
 fn blocking_consumers_get_every_pushed_element_exactly_once() {
     let (mut offers, mut in_order) = (0, 0);
@@ -103,7 +103,8 @@ fn blocking_consumers_get_every_pushed_element_exactly_once() {
     assert!(offers > 1000 && in_order > 100, "{offers}, {in_order}");
 }
 
-/// The elements that a consumer has popped for good: those that came with their keys. One that was moved comes again.
+/// Extracts the popped elements from a consumer's replies. Replies to `BLMOVE` name no key and are skipped, since their
+/// element is still in a list.
 fn popped(replies: &str) -> Vec<u64> {
     let mut lines = replies.lines();
     let mut popped = Vec::new();

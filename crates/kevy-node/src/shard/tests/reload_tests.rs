@@ -8,13 +8,13 @@ use crate::log::{Opener, open_directory};
 use crate::settings::AppendFsync;
 use kevy_proto::time::Instant;
 
-/// Something of every type.
+/// Commands that create a key of every type.
 const FILL: &str = "MSET a 1 b 2 c 3 d 4 e 5\r\nAPPEND text more\r\nRPUSH list a b c\r\nSADD set 1 2 3\r\nHSET hash f v g w\r\n\
                     HPEXPIREAT hash 9999999999999 FIELDS 1 g\r\nZADD zset 1 a 2 b\r\nXADD stream 1-1 f v\r\nXADD stream 2-1 f v\r\n\
                     XGROUP CREATE stream group 0\r\nXREADGROUP GROUP group me COUNT 1 STREAMS stream >\r\nSET dies x PXAT 9999999999999\r\n\
                     RENAME a moved\r\nDEL b";
 
-/// A process with files.
+/// A process with a log on an in-memory disk.
 pub(super) struct Durable {
     pub(super) process: Process,
     pub(super) disk: MemoryDisk,
@@ -22,7 +22,7 @@ pub(super) struct Durable {
 }
 
 impl Durable {
-    /// Starts it on the files of `disk`, and waits until it serves.
+    /// Starts a process on the files of `disk`, and waits until it serves clients.
     pub(super) fn start(shards: u16, fsync: AppendFsync, disk: MemoryDisk, run: u64) -> Self {
         Self::start_with(Settings::default(), shards, fsync, disk, run)
     }
@@ -92,14 +92,14 @@ impl Durable {
         }
     }
 
-    /// A few seconds pass.
+    /// Runs three seconds of simulated time.
     pub(super) fn run(&mut self) {
         for _ in 0..600 {
             self.turn();
         }
     }
 
-    /// Everything that is under way goes one step further.
+    /// Runs one turn of every shard, including disk operations and messages.
     pub(super) fn turn(&mut self) {
         self.turn_disks();
         self.process.settle();
@@ -108,7 +108,7 @@ impl Durable {
         }
     }
 
-    /// Time passes and file operations end, but no message is carried.
+    /// Advances the time and completes disk operations, but delivers no messages between shards.
     pub(super) fn turn_disks(&mut self) {
         self.millis += 5;
         let now = Now {
@@ -125,7 +125,7 @@ impl Durable {
         }
     }
 
-    /// What comes of a request, however long it takes.
+    /// Sends a request, runs the process for a few seconds, and returns the reply.
     pub(super) fn ask(&mut self, client: Client, request: &str) -> String {
         let at_once = self.process.ask(client, request);
         self.run();

@@ -1,4 +1,5 @@
-//! `RENAME` of a large value to another shard. While a reader of the log needs values, the value reaches it in pieces.
+//! Tests of `RENAME` of a large value to another shard. If a replica needs the value itself, it is first *staged*:
+//! logged in chunks under a hidden key.
 
 use super::reload_tests::Durable;
 use super::*;
@@ -6,7 +7,7 @@ use crate::log::memory_disk::MemoryDisk;
 use crate::settings::AppendFsync;
 
 const FIELDS: usize = 20_000;
-/// What a turn may log: four pieces of these fields. The value has 400 KB.
+/// The most that one turn may log, which is four chunks of the 400 KB test hash.
 const TURN_BYTES: usize = 100_000;
 
 /// Two shards, a large hash at `a` and a string at `b`, which belongs to the other shard.
@@ -81,7 +82,7 @@ fn a_rename_to_another_shard_logs_only_the_names() {
 }
 
 #[test]
-fn a_crash_at_any_turn_leaves_the_value_whole_under_one_name() {
+fn a_crash_at_any_point_of_a_rename_leaves_the_whole_value_under_one_name() {
     let (mut durable, [client, _]) = start();
     let (before, mut disks) = (contents(&mut durable, client), Vec::new());
     durable.process.send(client, b"RENAME a b\r\n");
@@ -110,7 +111,7 @@ fn a_read_does_not_wait_while_a_rename_logs_a_large_value() {
 }
 
 #[test]
-fn changes_to_a_value_during_a_staged_rename_survive_recovery() {
+fn changes_made_while_a_rename_logs_a_value_in_chunks_survive_recovery() {
     for request in ["RENAME a b", "MULTI\r\nHSET a last 1\r\nRENAME a b\r\nEXEC"] {
         let (mut durable, [client, other]) = start();
         let mut changes = 0;
@@ -133,7 +134,7 @@ fn changes_to_a_value_during_a_staged_rename_survive_recovery() {
 }
 
 #[test]
-fn an_interrupted_staging_leaves_no_key_behind() {
+fn an_interrupted_chunked_rename_leaves_no_temporary_key() {
     for (interruption, reply, types) in [
         ("BGSAVE", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
         ("DEBUG LOADAOF", "+OK\r\n", "+none\r\n+hash\r\n:1\r\n"),
@@ -163,7 +164,7 @@ fn an_interrupted_staging_leaves_no_key_behind() {
 }
 
 #[test]
-fn a_staged_rename_tells_watchers_and_a_refused_one_logs_nothing() {
+fn a_chunked_rename_triggers_watches_and_a_refused_one_logs_nothing() {
     let (mut durable, [client, other]) = start();
     let before = log_bytes(&durable);
     assert_eq!(durable.ask(client, "RENAMENX a b"), ":0\r\n");
@@ -183,7 +184,7 @@ fn send_words(durable: &mut Durable, client: Client, words: &[&str]) {
 }
 
 #[test]
-fn a_rename_in_a_script_is_staged_and_the_script_runs_once() {
+fn a_large_rename_in_a_script_is_logged_in_chunks_and_the_script_runs_once() {
     for script in [
         "if redis.call('EXISTS', KEYS[1]) == 1 then redis.call('RENAME', KEYS[1], KEYS[2]) end",
         "redis.call('HSET', KEYS[1], redis.call('TIME')[1], 1) redis.call('DEL', KEYS[2]) redis.call('rename', KEYS[1], 'b')",
@@ -200,7 +201,7 @@ fn a_rename_in_a_script_is_staged_and_the_script_runs_once() {
 }
 
 #[test]
-fn a_rename_in_a_function_is_staged_and_leaves_its_variables_and_the_counters_alone() {
+fn a_chunked_rename_in_a_function_updates_library_variables_and_statistics_only_once() {
     let (mut durable, [client, _]) = start();
     let library = "#!lua name=l\nlocal runs = 0\nredis.register_function('f', function(keys)
         runs = runs + 1 redis.call('HLEN', keys[1]) redis.call('GET', 'missing')
@@ -219,7 +220,7 @@ fn a_rename_in_a_function_is_staged_and_leaves_its_variables_and_the_counters_al
 }
 
 #[test]
-fn a_rename_that_a_script_does_not_make_is_not_staged() {
+fn a_rename_in_an_untaken_branch_of_a_script_logs_no_value() {
     for condition in [
         "redis.call('EXISTS', 'missing') == 1",
         "redis.call('SETNX', KEYS[2], 'lock') == 1",

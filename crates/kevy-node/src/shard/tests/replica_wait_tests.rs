@@ -1,4 +1,4 @@
-//! Clients of a primary that wait for replicas, and leave.
+//! Tests of clients that wait for replicas, and of replication during startup.
 
 use super::reload_tests::Durable;
 use super::*;
@@ -7,7 +7,7 @@ use crate::settings::{AppendFsync, ReplicationRole};
 
 /// A wait must end with its client, since the replicas may never acknowledge.
 #[test]
-fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
+fn a_disconnect_cancels_a_pending_wait_or_waitaof() {
     for shards in [1, 3] {
         let mut settings = Settings::default();
         settings.replication.role = ReplicationRole::Primary;
@@ -28,7 +28,7 @@ fn nothing_is_left_of_a_client_that_waits_for_replicas_and_leaves() {
     }
 }
 
-/// A write may still be in its lane when shard 0 is asked how far the stream is.
+/// A write may be committed but not logged yet when shard 0 is asked for the stream offset.
 #[test]
 fn wait_covers_the_earlier_writes_of_its_client() {
     let mut settings = Settings::default();
@@ -42,7 +42,7 @@ fn wait_covers_the_earlier_writes_of_its_client() {
 }
 
 #[test]
-fn a_replica_that_is_loading_does_not_pass_for_a_primary() {
+fn a_replica_reports_its_role_as_slave_while_it_is_loading() {
     let mut settings = Settings::default();
     settings.replication.role = ReplicationRole::Replica;
     settings.replication.upstream = Some("127.0.0.1:1".into());

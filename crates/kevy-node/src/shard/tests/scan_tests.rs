@@ -1,4 +1,4 @@
-//! `SCAN` over several shards: one call meets a small keyspace, as in redis-server, and goes no further than it is told.
+//! Tests of `SCAN` over several shards. As in redis-server, one call covers a small keyspace, and `COUNT` limits each call.
 
 use super::*;
 use crate::message::{Access, Claim, Lock, Message};
@@ -21,7 +21,7 @@ fn page(reply: &str) -> (String, Vec<String>) {
     (lines[2].to_owned(), names)
 }
 
-/// `count` keys for each shard, by turns.
+/// Creates `count` keys on each shard.
 fn fill(process: &mut Process, client: Client, count: u16) -> BTreeSet<String> {
     let shards = process.shards.len() as u16;
     let keys: BTreeSet<String> = (0..count * shards)

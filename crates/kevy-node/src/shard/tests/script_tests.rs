@@ -18,7 +18,7 @@ fn eval(script: &str, keys: &[String], arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_script_runs_where_all_of_its_keys_are() {
+fn a_script_can_use_a_declared_key_on_any_shard() {
     for seed in 0..4 {
         let mut process = Process::new(4, seed);
         let client = process.connect(0, 0, ConnectionKind::Main);
@@ -87,7 +87,7 @@ fn a_script_with_undeclared_keys_is_right_on_its_first_run() {
 }
 
 #[test]
-fn scripts_within_exec_see_what_comes_before_them() {
+fn scripts_within_exec_see_the_earlier_writes_of_the_transaction() {
     for seed in 0..4 {
         let mut process = Process::new(4, seed);
         let client = process.connect(0, 0, ConnectionKind::Main);

@@ -1,4 +1,4 @@
-//! Requests that arrive late in a turn, as they do behind another client's slow command.
+//! Tests of requests that arrive long after their event-loop turn began, for example during another client's slow command.
 
 use super::batch_tests::encode;
 use super::*;
@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The milliseconds of the two clocks do not begin together.
+/// The wall clock's offset from the monotonic clock, so that their millisecond boundaries differ.
 const WALL_AHEAD_MICROS: u64 = 300;
 
 thread_local!(static UNIX_MICROS: Cell<u64> = const { Cell::new(0) });

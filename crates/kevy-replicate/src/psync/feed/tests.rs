@@ -38,7 +38,7 @@ fn acknowledge(feed: &mut Feed, connection: u64, offset: u64) {
     assert_eq!(input, "REPL");
 }
 
-/// Connection 1 is streaming.
+/// A feed with one replica, which streams on connection 1.
 fn feed() -> Feed {
     let mut feed = Feed::new(2, &mut Rng::from_seed(1), NOW);
     feed.begin_dump(&replica_hello(1, "?", 0), false, NOW);
@@ -132,7 +132,7 @@ fn a_replica_that_does_not_read_or_does_not_acknowledge_holds_bounded_memory() {
 }
 
 #[test]
-fn deadlines_of_fields_go_only_to_replicas_that_are_known_to_have_them() {
+fn field_expiry_commands_go_only_to_replicas_known_to_support_them() {
     let mut feed = feed();
     cut(&mut feed, ["0 HPEXPIREAT h 5 FIELDS 1 f", ""]).unwrap();
     assert!(feed.poll_transmit(1, 100, NOW).is_err());
