@@ -109,6 +109,7 @@ impl ReceivedSnapshot {
         while self.write_entry(log) {}
         log.journal
             .stamp_snapshot(Log::time_of_frame(env), data_bytes);
+        debug_assert_eq!(self.queued_bytes, 0, "all received entries are in the file");
         log.journal.complete_snapshot(keys);
         *self = Self::default();
         true

@@ -186,6 +186,10 @@ impl FailedSyncs {
     /// Whether it is too early for the replica's next full sync.
     pub(crate) fn is_pausing(&self, address: &(String, u16), now: Instant) -> bool {
         self.0.get(address).is_some_and(|failures| {
+            debug_assert!(
+                failures.count > 0,
+                "a replica is listed only after a failure"
+            );
             let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.count - 1));
             now < failures.last_at + pause.min(LONGEST_PAUSE)
         })

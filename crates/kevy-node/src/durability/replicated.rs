@@ -44,6 +44,10 @@ impl Replicated {
     /// Makes abandoned writes up to `offset` readable, since no failover can undo them any more.
     fn show_abandoned(&mut self, offset: u64) {
         if let Some(last) = self.abandoned.checked_sub(1) {
+            debug_assert!(
+                last < self.waiting.len(),
+                "the abandoned entries are a prefix of the waiting ones"
+            );
             self.settle(offset, self.waiting[last].end);
         }
     }

@@ -181,6 +181,10 @@ impl SharedWalk {
         let mut queue = shared.queue.lock();
         let number = shared.number.fetch_add(1, SeqCst) + 1;
         assert!(number % 2 == 1, "one walk runs at a time");
+        debug_assert!(
+            queue.left == 0 && queue.steps.is_empty(),
+            "the previous snapshot reset the queue when it ended"
+        );
         queue.purpose = purpose;
         for id in env
             .all_shards()

@@ -83,6 +83,10 @@ impl Replication {
         let Some(question) = self.questions.iter_mut().find(|it| it.number == number) else {
             return true;
         };
+        debug_assert!(
+            question.complete_bytes <= question.answer.len(),
+            "only received bytes count as complete replies"
+        );
         question.answer.extend_from_slice(bytes);
         while question.missing_replies > 0
             && let Some(length) = reply_length(&question.answer[question.complete_bytes..])

@@ -206,6 +206,10 @@ impl Replication {
         if let Some(change) = self.change_mut()
             && let Step::Holding { left, next, to } = &mut change.step
         {
+            debug_assert!(
+                *left > 0,
+                "the step ends when the last shard has paused its writes"
+            );
             *left -= 1;
             if *left == 0 {
                 let (next, fence) = (next.clone(), Fence::Migration(to.clone()));

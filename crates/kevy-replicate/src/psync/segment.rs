@@ -54,6 +54,11 @@ impl Segment {
     /// Encodes the pending `SET`s as one `SET` or `MSET`.
     pub(super) fn end_run(&mut self) {
         let keys = std::mem::take(&mut self.run_keys);
+        debug_assert_eq!(
+            keys == 0,
+            self.run.is_empty(),
+            "every pending SET is counted"
+        );
         if keys > 0 {
             let mut head = Encoder::new(&mut self.bytes, RespVersion::default());
             head.array(1 + 2 * keys);

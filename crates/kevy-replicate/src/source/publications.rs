@@ -22,6 +22,10 @@ pub(super) struct Unsent {
 impl Unsent {
     /// Queues a push. Returns false if there is no room.
     fn add(&mut self, after: u64, push: &Bytes) -> bool {
+        debug_assert!(
+            !self.pushes.is_empty() || self.bytes == 0,
+            "only queued pushes count towards the limit"
+        );
         let has_room = self.pushes.is_empty() || self.bytes + push.len() <= PUBLICATION_BYTES;
         if has_room {
             self.bytes += push.len();
