@@ -1,4 +1,4 @@
-//! Finds the commit for `--version` and `INFO`, and compiles what needs mimalloc's own headers.
+//! Finds the commit for `--version` and `INFO`, and compiles the C code that uses mimalloc's internal headers.
 
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +36,7 @@ fn of_checkout() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     for name in ["HEAD", "logs/HEAD"] {
         let path = git(&["rev-parse", "--git-path", name])?;
-        // Cargo takes a missing file for one that always changes.
+        // Cargo treats a missing file as always changed, and would rebuild every time.
         if Path::new(&path).exists() {
             println!("cargo::rerun-if-changed={path}");
         }

@@ -1,4 +1,4 @@
-//! The columns of a command row.
+//! The metadata that describes a command: arity, flags, key positions and routing.
 //!
 //! A command is described once, by one [`Row`], next to the function that runs it. Arity checks, routing over shards,
 //! `COMMAND` and `COMMAND DOCS`, the generated documentation and the cluster client read the row; there is no second list.
@@ -14,7 +14,7 @@ pub use spec::{Spec, Tip};
 use crate::resp::Args;
 use alloc::vec::Vec;
 
-/// One command (or one subcommand of a container such as `OBJECT`), with `H`: the kind of function that runs it.
+/// The metadata of one command, or of one subcommand of a container such as `OBJECT`. `H` is the type of its handler.
 #[derive(Debug)]
 pub struct Row<H: 'static> {
     /// Lower-case name; for a subcommand its own name only (`encoding` in `OBJECT ENCODING`).
@@ -23,9 +23,9 @@ pub struct Row<H: 'static> {
     pub arity: i32,
     /// What the command may do and where it may run.
     pub flags: Flags,
-    /// Where its keys stand.
+    /// The positions of the command's keys among its arguments.
     pub keys: Keys,
-    /// Which shards run it and how their replies become one.
+    /// Which shards run the command, and how their replies are merged.
     pub placement: Placement,
     /// The group of Redis's documentation (`string`, `generic`, `server`, ...).
     pub group: &'static str,
@@ -35,7 +35,7 @@ pub struct Row<H: 'static> {
     pub complexity: &'static str,
     /// What it does, in one line.
     pub summary: &'static str,
-    /// The function.
+    /// The handler that runs the command.
     pub run: H,
     /// The subcommands, if this is a container; then `run` is never reached.
     pub subcommands: &'static [Row<H>],
@@ -104,12 +104,12 @@ impl Flags {
     pub const ALLOW_BUSY: Self = Self(1 << 17);
     /// Not while loading asynchronously.
     pub const NO_ASYNC_LOADING: Self = Self(1 << 18);
-    /// Its keys are not accessed as data (`OBJECT HELP` has none, `MEMORY USAGE` looks only).
+    /// May access keys that are not among its arguments.
     pub const TOUCHES_ARBITRARY_KEYS: Self = Self(1 << 19);
 
     /// May be called without keys although it takes some.
     pub const NO_MANDATORY_KEYS: Self = Self(1 << 20);
-    /// Runs a script: what it does to its keys only the script knows.
+    /// Runs a script, so whether it reads or writes its keys depends on the script.
     pub const RUNS_SCRIPT: Self = Self(1 << 21);
     /// Answered on the Sentinel port, with all of its subcommands.
     pub const SENTINEL: Self = Self(1 << 22);
@@ -117,11 +117,11 @@ impl Flags {
     pub const ALLOW_SUBSCRIBED: Self = Self(1 << 23);
     /// In the ACL category `@dangerous`, although it is not for administration.
     pub const DANGEROUS: Self = Self(1 << 24);
-    /// May give its one key far more bytes than the request has.
+    /// May grow the value of its single key by far more bytes than the request contains.
     pub const AMPLIFIES: Self = Self(1 << 25);
-    // The bits above hold the `Kind`.
+    // The remaining high bits hold the command's `Kind`.
 
-    /// The flags of both.
+    /// Returns the union of both sets of flags.
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -163,7 +163,7 @@ impl Flags {
     }
 }
 
-/// Where the keys of a command stand among its arguments (position 0 is the name).
+/// The positions of a command's keys among its arguments. Position 0 is the command name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keys {
     /// No keys.
@@ -197,7 +197,7 @@ pub enum Keys {
         /// The option whose value is a key; several with `|` between them (`store|storedist`).
         option: &'static str,
     },
-    /// After the argument `option`, the first half of what is left (`XREAD ... STREAMS k1 k2 id1 id2`).
+    /// The keys are the first half of the arguments after `option` (`XREAD ... STREAMS k1 k2 id1 id2`).
     AfterOption {
         /// The option.
         option: &'static str,
@@ -305,35 +305,35 @@ fn is_option(args: Args<'_>, position: usize, option: &str) -> bool {
 /// Which shards run a command, and how their replies become one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// Runs on one key space that holds all its keys: on their owner if they share one, else the entries are brought
-    /// together under locks (decision record 0004).
+    /// The command needs all its keys at once. If they belong to several shards, those shards are locked together (decision record 0004).
     Together,
-    /// Each key by itself on its owner, under locks if there are several owners; the replies are joined.
+    /// The command runs separately for each key on the shard that owns it, under locks if there are several
+    /// shards. The replies are merged.
     Split(Join),
     /// Every shard runs it on its own keys, under locks; the replies are joined.
     EveryShard(Join),
     /// One shard per call: the cursor at this argument position says which (`SCAN`).
     Cursor(usize),
-    /// The session answers alone (`PING`, `HELLO`).
+    /// The command needs only the state of the client's connection (`PING`, `HELLO`).
     Session,
     /// The control plane answers (`INFO`, `CONFIG`, `CLUSTER`).
     Node,
 }
 
-/// How partial replies become one.
+/// How the replies of several shards are merged into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Join {
     /// Integers are added (`DEL`, `DBSIZE`).
     Sum,
-    /// All parts say the same; the first one stands (`MSET`, `FLUSHALL`).
+    /// All shards give the same reply, and the first is used (`MSET`, `FLUSHALL`).
     Same,
-    /// Arrays with one element per key go back to the keys' places (`MGET`).
+    /// Each shard returns one element per key, and the elements are put back in the order of the request's keys (`MGET`).
     ByPosition,
     /// Arrays are concatenated (`KEYS`).
     Concat,
     /// Hexadecimal digits in simple strings are combined by exclusive or (`DEBUG DIGEST`).
     Xor,
-    /// One part is drawn, weighted by the shards' key counts (`RANDOMKEY`).
+    /// One shard's reply is chosen at random, weighted by the shards' key counts (`RANDOMKEY`).
     Weighted,
 }
 

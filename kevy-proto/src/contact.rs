@@ -1,4 +1,4 @@
-//! What keep-alives have shown of a peer. They only extend promises and grants that have not expired.
+//! Tracks the keep-alive pings exchanged with a peer. They extend election promises and lease grants, but never revive expired ones.
 
 use crate::time::Instant;
 use core::time::Duration;
@@ -13,20 +13,20 @@ pub struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Echoes {
-    /// A time at which the peer's current process was running. That process knows nothing of an earlier one's promises.
+    /// A time at which the peer's current process was running. A restarted peer has forgotten the promises that it made before.
     pub(crate) run: Instant,
     pub(crate) first_received: Instant,
     pub(crate) last_sent: Instant,
 }
 
 impl Contact {
-    /// A ping of the peer has come. It must be recorded before it is echoed.
+    /// Records a ping from the peer. Call this before echoing the ping.
     pub fn hear(&mut self, down_after: Duration, now: Instant) {
         let series = self.heard.filter(|(_, last)| now < *last + down_after);
         self.heard = Some((series.map_or(now, |(first, _)| first), now));
     }
 
-    /// The process that was first heard at `run` has echoed the ping of `sent_at`.
+    /// Records that the peer has echoed the ping sent at `sent_at`. `run` identifies the peer's process by the time it was first heard.
     pub fn echo(&mut self, run: Instant, sent_at: Instant, lease: Duration, now: Instant) {
         let series =
             (self.echoed).filter(|series| series.run == run && now < series.last_sent + lease);
@@ -42,7 +42,7 @@ impl Contact {
         self.heard.map(|(_, last)| last)
     }
 
-    /// When the last ping was sent that the peer has echoed.
+    /// The send time of the latest ping that the peer has echoed.
     pub fn echoed_at(&self) -> Option<Instant> {
         self.echoed.map(|series| series.last_sent)
     }

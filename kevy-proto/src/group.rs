@@ -28,7 +28,7 @@ pub const GROUP_FILE: &str = "group.meta";
 /// The maximum length of the file.
 pub const MAX_GROUP_FILE_BYTES: usize = 16 * 1024;
 
-/// The most names that are read; a table has fewer.
+/// The maximum number of names to parse in a member list. No valid group is this large.
 const MAX_NAMES: usize = 32;
 
 /// The id of a group, which is generated once, at random.
@@ -60,15 +60,15 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// The members whose majority counts (docs/decisions/0023-changing-members.md). Names are in order.
+/// The voting members of a group (docs/decisions/0023-changing-members.md). The names are sorted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberList {
-    /// How often the members have changed.
+    /// The number of membership changes so far.
     pub version: u64,
     /// The members of this version.
     pub members: Vec<NodeId>,
-    /// The members of the next version while it is being stored; else empty.
+    /// The members of the next version during a membership change; otherwise empty.
     pub next: Vec<NodeId>,
 }
 
@@ -87,7 +87,7 @@ fn parse_names(text: &str) -> Option<Vec<NodeId>> {
 }
 
 impl MemberList {
-    /// Its lines, in the file and in announcements.
+    /// Formats the list as lines of text, for `group.meta` and for announcements.
     pub(crate) fn encode(&self) -> String {
         let (version, members) = (self.version, join_names(&self.members));
         let lines = format!("version {version}\nmembers {members}\n");
@@ -110,15 +110,15 @@ impl MemberList {
     }
 }
 
-/// What a member says of the list of members with each heartbeat.
+/// A member's view of the group's membership, sent with each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ListStatus {
-    /// The newest list that the member knows. It names a next one only when that is durable.
+    /// The newest member list that the sender knows. `list.next` is filled in only after the sender has stored it durably.
     pub list: MemberList,
-    /// The checksum of the names in its `peers` setting.
+    /// The checksum of the names in the sender's `peers` setting.
     pub configured: u32,
-    /// The member has caught up with the group, and agrees to change to that setting.
+    /// The sender has caught up with the group, and agrees to change the membership to match its `peers` setting.
     pub is_ready: bool,
 }
 
@@ -130,7 +130,7 @@ pub struct GroupFile {
     pub id: GroupId,
     /// Its members.
     pub list: MemberList,
-    /// Their addresses, as in the setting `peers`. A member that is being removed is reached there.
+    /// The members' addresses, in the syntax of the `peers` setting. They are needed to reach a member that is being removed.
     pub peers: String,
     /// The member whose directory this is. Without one, the file has format 1.
     #[doc(hidden)]
@@ -165,7 +165,7 @@ impl GroupFile {
         ))
     }
 
-    /// Reads that text; none if it is damaged or of another format.
+    /// Parses the file. Returns `None` if it is damaged or has an unknown format.
     pub fn decode(file: &[u8]) -> Option<Self> {
         let text = unseal(file, MAX_GROUP_FILE_BYTES)?.strip_prefix("kevy group ")?;
         let (head, rest) = text.split_once("\nid ")?;
@@ -188,7 +188,7 @@ impl GroupFile {
     }
 }
 
-/// What a member says of its group with each heartbeat.
+/// The group id and the nonces that a member sends with each heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hello {
@@ -200,7 +200,7 @@ pub struct Hello {
     pub echo: u64,
 }
 
-/// Whom a member expects at the address to which it has connected.
+/// The group, and optionally the member, that a connecting node expects to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Addressee {
     group: GroupId,
@@ -208,7 +208,7 @@ pub struct Addressee {
 }
 
 impl Addressee {
-    /// That member of `group`, or any.
+    /// Addresses `member` of `group`, or any member of it if `member` is `None`.
     pub fn new(group: GroupId, member: Option<NodeId>) -> Self {
         Self { group, member }
     }
@@ -234,7 +234,7 @@ impl Addressee {
     /// Checks that this addressee matches `own`, the identity of the server that was reached.
     ///
     /// # Errors
-    /// The reply that refuses the connection.
+    /// On a mismatch, returns the error reply with which to refuse the connection.
     pub fn check(&self, own: Option<Self>) -> Result<(), String> {
         match own {
             Some(own)

@@ -1,4 +1,4 @@
-//! Names for the parties of a kevy server, as numbers.
+//! Numeric ids of shards, connections and transactions.
 
 use core::fmt;
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_id_tells_its_shard() {
+    fn the_shard_can_be_recovered_from_a_connection_id() {
         for shards in 1..5_u16 {
             for shard in 0..shards {
                 let id = ConnectionId::new(7, ShardId(shard), shards);

@@ -21,8 +21,8 @@ pub const fn quorum(members: usize) -> usize {
     members / 2 + 1
 }
 
-/// Whose support counts, as one member sees it: a majority of the group, and while a change of members is being stored also one of
-/// the new list (docs/decisions/0023-changing-members.md).
+/// Decides whether a set of members is a quorum: a majority of the group and, during a membership change, also a majority of the new
+/// member list (docs/decisions/0023-changing-members.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Quorum {
     own: usize,
@@ -62,7 +62,8 @@ impl Quorum {
         Self::new(own, (0..members).map(Some))
     }
 
-    /// A majority of the members at these places. One without a place is never heard.
+    /// Requires a majority of the members at these indexes of the member table. `None` is a member that the table lacks: it counts towards
+    /// the group's size, but never towards a majority.
     pub fn new(own: usize, places: impl Iterator<Item = Option<usize>> + Clone) -> Self {
         let current = Voters::new(places);
         Self {
@@ -72,7 +73,7 @@ impl Quorum {
         }
     }
 
-    /// Also needs a majority of the members at these places.
+    /// Also requires a majority of the members at these indexes, for a membership change.
     #[must_use]
     pub fn and(self, places: impl Iterator<Item = Option<usize>> + Clone) -> Self {
         let next = Voters::new(places);
@@ -116,7 +117,7 @@ pub struct Heartbeats {
     rounds: Rounds,
     next_round: Instant,
     acks: Acks,
-    /// Stands in for any promise that the member made before its start.
+    /// Represents any promise that the member made before it restarted, and has therefore forgotten.
     forgotten: Promise,
 }
 
@@ -162,12 +163,12 @@ impl Heartbeats {
         self.acks.0[peer].is_some_and(|sent_at| now < sent_at + self.down_after)
     }
 
-    /// When a lease of `length` would end if every acknowledgement granted it.
+    /// When a lease of `length` would expire if every heartbeat acknowledgement counted as a grant.
     pub fn heard_by_quorum_until(&self, quorum: Quorum, length: Duration) -> Option<Instant> {
         self.acks.expiry(quorum, length)
     }
 
-    /// The promise to a holder that is heard at `now`.
+    /// Returns the promise to make to a lease holder whose heartbeat arrives at `now`.
     pub fn promise(&self, now: Instant) -> Promise {
         Promise {
             until: now + self.down_after,
@@ -189,10 +190,10 @@ impl Heartbeats {
         self.forgotten.until = self.forgotten.until.min(now);
     }
 
-    /// Whether a member that has lost its disk has heard enough to recover its votes: from all peers, or from enough with
-    /// their state to intersect every quorum that it may have been part of.
+    /// Whether a member that has lost its disk can recover its election state. It must have heard from all peers, or from enough peers
+    /// with intact state to intersect every quorum that it may have been part of.
     ///
-    /// `witnesses` has an item for each peer that acknowledged a round sent after the start-up wait: its place, and whether it has its state.
+    /// `witnesses` lists each peer that acknowledged a round sent after the start-up wait: its index, and whether its state is intact.
     pub fn can_recover(
         &self,
         quorum: Quorum,
@@ -201,14 +202,14 @@ impl Heartbeats {
     ) -> bool {
         let intact = witnesses.clone().filter(|(_, has_state)| *has_state);
         let members = self.acks.0.len();
-        // A member that is being added may have the only copy that is left.
+        // Wait for non-voters too: a member that is being added may have the only remaining copy of the data.
         let has_heard_all = witnesses.count() + 1 >= members
             && (0..members).filter(|at| quorum.is_voter(*at)).count() == quorum.members();
         !self.is_starting(now) && (has_heard_all || quorum.intersects(intact.map(|(at, _)| at)))
     }
 }
 
-/// A promise to support no other holder. The default one has expired.
+/// A promise not to support any other lease holder for a time. The default value has already expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Promise {
     until: Instant,
@@ -220,7 +221,7 @@ impl Promise {
         now < self.until
     }
 
-    /// Renews the promise by the holder's keep-alives, if they began while it was active.
+    /// Extends the promise to `down_after` past the lease holder's last keep-alive, if that series of pings began while it was active.
     pub fn extend(&mut self, holder: &Contact, down_after: Duration) {
         if let Some((_, last)) = holder.heard.filter(|(first, _)| self.is_active(*first)) {
             self.until = self.until.max(last + down_after);
@@ -254,8 +255,8 @@ impl Lease {
         self.grants.record(peer, sent_at);
     }
 
-    /// Renews the grant of `peer` by the keep-alives that it has echoed, if the first echo came while the grant lasted: then
-    /// it has [extended](Promise::extend) its promise.
+    /// Advances the grant of `peer` to the last keep-alive that it has echoed. The first echo must have arrived while the grant was valid,
+    /// which proves that the peer has [extended](Promise::extend) its promise.
     pub fn extend(&mut self, peer: usize, contact: &Contact, length: Duration) {
         if let Some((granted, echoes)) = self.granted_at(peer).zip(contact.echoed)
             && echoes.run <= granted
@@ -265,7 +266,7 @@ impl Lease {
         }
     }
 
-    /// When the newest round was sent that `peer` answered with a promise.
+    /// The send time of the newest heartbeat round that `peer` answered with a promise.
     pub fn granted_at(&self, peer: usize) -> Option<Instant> {
         self.grants.0[peer]
     }
@@ -305,7 +306,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// A peer counts as heard when this member starts.
+    /// Creates a detector that treats the peer as last heard at `now`.
     pub fn new(now: Instant) -> Self {
         Self {
             heard_at: now,
@@ -318,7 +319,7 @@ impl Liveness {
         core::mem::replace(self, Self::new(now)).is_down
     }
 
-    /// Counts the peer's keep-alives. One that is down stays so until its next message.
+    /// Treats the peer's last keep-alive as a sign of life. A peer that is marked as down stays down until its next real message.
     pub fn extend(&mut self, contact: &Contact) {
         self.heard_at = self.heard_at.max(contact.heard_at().unwrap_or_default());
     }
@@ -363,6 +364,7 @@ impl Acks {
         if quorum.is_met(core::iter::empty()) {
             return Some(FOREVER);
         }
+        // Find the latest time such that a quorum has acknowledged rounds sent at or after it.
         let since = |at: Instant| (0..self.0.len()).filter(move |peer| self.0[*peer] >= Some(at));
         let times = self.0.iter().flatten().copied();
         Some(times.filter(|at| quorum.is_met(since(*at))).max()? + length)
@@ -390,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_needs_both_majorities_and_a_new_member_does_not_count_itself() {
+    fn a_membership_change_needs_both_majorities_and_a_joining_member_has_no_vote() {
         let old = Quorum::new(3, [Some(0), Some(1), None].into_iter());
         assert!(old.is_met(0..2) && !old.is_met(0..1) && !old.is_voter(3));
         let joint = Quorum::of_table(0, 1).and((0..3).map(Some));
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn keep_alives_extend_only_what_has_not_expired() {
+    fn keep_alives_extend_only_unexpired_promises_and_grants() {
         let extended = |run, times: &[u64]| {
             let (mut contact, mut lease) = (Contact::default(), Lease::new(2));
             for now in times {
@@ -448,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn only_rounds_of_this_run_are_acknowledged() {
+    fn acknowledgements_of_rounds_from_before_a_restart_are_ignored() {
         let mut heartbeats = heartbeats(3);
         heartbeats.begin_round(Duration::from_nanos(2), at(7));
         assert_eq!(heartbeats.next_round(), at(9));

@@ -1,20 +1,20 @@
-//! What two parties of kevy say to each other: clients and servers (RESP), shards and nodes (ids, slots, command rows).
+//! The protocols and shared types of kevy: RESP, the log and peer formats, ids, hash slots and command metadata.
 //!
 //! **Offered to users:** only what earlier releases made public, which keeps working. To talk to a server, use
 //! `kevy-client`. Items that this documentation hides are for kevy's own crates, and may change in any release.
 //!
-//! This crate knows no socket, no clock and no source of randomness: bytes come in, values go out, and back.
+//! This crate only encodes, decodes and computes. It uses no sockets, clocks or sources of randomness.
 //!
 //! * [`resp`]: the Redis serialization protocol, versions 2 and 3: an incremental decoder for requests and replies,
 //!   an encoder for replies, and the errors a client may see.
-//! * [`command`]: the columns of a command row. Routing, `COMMAND`, the documentation and the cluster client all read them.
-//! * [`log`]: the write log as bytes.
-//! * [`replication`]: what a primary and a replica say to each other.
+//! * [`command`]: command metadata, which routing, `COMMAND`, the documentation and the cluster client all read.
+//! * [`log`]: the file format of the write log.
+//! * [`replication`]: the protocol between a primary and a replica.
 //! * [`slot`]: which of the 16384 slots a key is in, and which shard owns a slot.
-//! * [`election`]: what the members of a cluster say to each other, and the ballot that each keeps.
-//! * [`scope`]: what they say about who writes which prefix of keys, and a prefix's keys on their way to another writer.
+//! * [`election`]: the election messages, and the ballot that each member stores.
+//! * [`scope`]: the messages that assign key prefixes to writers, and that move a prefix's keys to another writer.
 //! * [`lease`]: quorums, heartbeats, promises and leases, for both elections and scopes.
-//! * [`ids`], [`number`], [`time`], [`rng`], [`rounds`]: numbers with a meaning.
+//! * [`ids`], [`number`], [`time`], [`rng`], [`rounds`]: ids, integer parsing, time types, random numbers and heartbeat rounds.
 
 #![no_std]
 #![forbid(unsafe_code)]

@@ -21,7 +21,7 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// Counts a send, also one that could not wait.
+    /// Takes a token for a send. Call this also for urgent sends that did not wait for [`Pacer::ready_at`].
     pub fn note_send(&mut self, now: Instant) {
         let owed = (self.full_at.saturating_since(now) + SEND_INTERVAL).min(SEND_INTERVAL * BURST);
         self.full_at = now + owed;

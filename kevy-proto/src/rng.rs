@@ -1,4 +1,4 @@
-//! Randomness that is a number handed in: a seeded generator, the same sequence for the same seed.
+//! A deterministic random number generator, whose seed the caller supplies.
 
 /// A small fast generator (wyrand by crate `fastrand`). Not for secrets.
 #[derive(Clone, Debug)]

@@ -1,11 +1,11 @@
 //! The send times of a member's recent heartbeat rounds.
 //!
-//! Elections and scopes count leases from the send time of what was answered, never from arrivals; both remember it here.
+//! A lease is measured from the time that an acknowledged heartbeat was sent, never from the arrival of the acknowledgement.
 
 use crate::time::Instant;
 use alloc::collections::VecDeque;
 
-/// The last rounds.
+/// The numbers and send times of the most recent heartbeat rounds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rounds {
     /// The number of the newest round.
@@ -27,7 +27,7 @@ impl Rounds {
         }
     }
 
-    /// A round is sent now.
+    /// Records that a new round is sent at `now`.
     pub fn begin(&mut self, now: Instant) {
         if self.sent.len() == self.limit {
             self.sent.pop_front();

@@ -1,4 +1,4 @@
-//! Slots: the 16384 parts of the key space, as Redis Cluster defines them (spec C1).
+//! The 16384 hash slots of the keyspace, as Redis Cluster defines them.
 //!
 //! `slot = CRC16/XMODEM(hash part of the key) mod 16384`. A shard owns a contiguous range of slots; ranges differ in
 //! size by at most one.
@@ -31,7 +31,7 @@ static TABLES: [[u16; 256]; 8] = {
     tables
 };
 
-/// CRC16/XMODEM, sliced by eight: every key of every command goes through it.
+/// CRC16/XMODEM. It uses slicing-by-8, because it runs for every key of every command.
 fn crc(bytes: &[u8]) -> u16 {
     let (chunks, rest) = bytes.as_chunks::<8>();
     let crc = chunks.iter().fold(0, |crc, chunk| {
@@ -52,6 +52,7 @@ fn crc(bytes: &[u8]) -> u16 {
 fn may_have_tag(key: &[u8]) -> bool {
     const ONES: u64 = u64::MAX / 255;
     let has_brace = |word: u64| {
+        // The XOR turns each `{` into a zero byte, which the usual SWAR test then detects.
         let zero_at_brace = word ^ (ONES * u64::from(b'{'));
         zero_at_brace.wrapping_sub(ONES) & !zero_at_brace & (ONES << 7) != 0
     };
@@ -84,7 +85,7 @@ pub fn hash_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// How the slots are dealt to shards: shard `i` of `n` owns the `i`-th contiguous part.
+/// Assigns slots to shards: shard `i` of `n` owns the `i`-th contiguous range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotMap {
     /// Invariant: `1..=SLOTS`.

@@ -1,4 +1,4 @@
-//! Time as numbers that the host hands in. Inner crates never read a clock.
+//! Time types. The caller supplies the current time, because the I/O-free crates never read a clock.
 
 use core::ops::{Add, Sub};
 use core::time::Duration;
@@ -26,7 +26,7 @@ impl Instant {
     /// ```
     #[inline]
     pub fn earliest(deadlines: &[Option<Self>]) -> Option<Self> {
-        // This runs in every turn. It stays in registers, whereas `into_iter().flatten().min()` copies the array.
+        // This runs in every event-loop iteration. The fold stays in registers, whereas `into_iter().flatten().min()` copies the array.
         deadlines
             .iter()
             .fold(None, |earliest, due| match (earliest, *due) {
@@ -65,7 +65,7 @@ impl Sub<Instant> for Instant {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
 
-/// Both clocks, read once per turn of a shard, so that everything in the turn happens at one moment.
+/// A reading of both clocks, which a shard takes at the start of an event-loop iteration and shares among the work in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
     /// For durations and deadlines inside the process.

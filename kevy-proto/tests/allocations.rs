@@ -1,6 +1,6 @@
-//! Memory follows what has arrived, never what is announced; and decoding the usual requests takes none at all.
+//! Checks that decoders allocate only for bytes received, never for declared lengths, and not at all for ordinary requests.
 //!
-//! One test only: the counters are those of the whole process.
+//! This file must have only one test, because the allocation counters are process-wide.
 
 use kevy_proto::resp::{Decoded, Decoder, ReplyDecoder, reply_length};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};

@@ -1,4 +1,4 @@
-//! Properties of RESP for any input: what was encoded is decoded, cuts do not matter, garbage is answered and never a panic.
+//! Property tests for RESP: values round-trip, the result does not depend on how the input is split, and garbage never causes a panic.
 
 use bytes::{Bytes, BytesMut};
 use kevy_proto::resp::{
@@ -12,7 +12,7 @@ use proptest::sample::{Index, select};
 type Requests = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 type Replies = (Vec<Reply>, Option<ProtocolError>);
 
-/// Ends of the pieces that `input` arrives in.
+/// The sorted end offsets of the chunks into which `cuts` split `input`.
 fn ends(input: &[u8], cuts: &[Index]) -> Vec<usize> {
     let mut ends: Vec<usize> = cuts.iter().map(|cut| cut.index(input.len() + 1)).collect();
     ends.push(input.len());
@@ -63,7 +63,7 @@ fn replies(input: &[u8], cuts: &[Index]) -> Replies {
     (found, None)
 }
 
-/// Bytes that the protocol gives a meaning to, more often than others.
+/// Generates input from fragments of RESP syntax, which random bytes would rarely form.
 fn protocol_bytes() -> impl Strategy<Value = Vec<u8>> {
     let fragments = select(vec![
         &b"*1\r\n"[..],
@@ -141,7 +141,7 @@ fn reply() -> impl Strategy<Value = Reply> {
     })
 }
 
-/// An argument as a person quotes it, byte by byte.
+/// Quotes an argument for an inline command, with every byte escaped as `\xHH`.
 fn quoted(arg: &[u8]) -> String {
     let escaped = arg.iter().map(|byte| format!("\\x{byte:02x}"));
     format!("\"{}\"", escaped.collect::<String>())

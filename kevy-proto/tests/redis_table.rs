@@ -1,5 +1,4 @@
-//! What a client sends, and what redis-server 7.0.15 answered to it: kevy's decoder, encoder and errors must answer the same,
-//! byte for byte, however the input is cut.
+//! Recorded inputs and the replies of redis-server 7.0.15. kevy must reply with the same bytes, however the input is split.
 //!
 //! Recorded by sending each input over a connection of its own, and noting what came back and whether the server closed it.
 //! An unknown command without arguments is answered as Redis 8 answers it.
@@ -14,7 +13,7 @@ const OPEN: bool = false;
 /// The server closed the connection.
 const CLOSED: bool = true;
 
-/// The four commands that the inputs use.
+/// A minimal implementation of the commands that the inputs use.
 fn answer(args: Args<'_>, encoder: &mut Encoder<'_>) {
     let name = args.at(0).to_ascii_lowercase();
     match (name.as_slice(), args.len()) {
@@ -28,7 +27,7 @@ fn answer(args: Args<'_>, encoder: &mut Encoder<'_>) {
     }
 }
 
-/// What a server on kevy's decoder answers to `input` that arrives in `pieces`, and whether it closes.
+/// Feeds `pieces` to a minimal server built on kevy's decoder. Returns its output, and whether it closed the connection.
 fn converse<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (BytesMut, bool) {
     let mut decoder = Decoder::new();
     let (mut received, mut sent) = (Vec::new(), BytesMut::new());

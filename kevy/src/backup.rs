@@ -1,4 +1,4 @@
-//! `kevy backup`: an RDB file of one moment, from a running server. It asks as `redis-cli --rdb` does.
+//! `kevy backup` fetches a point-in-time RDB file from a running server, with the same protocol as `redis-cli --rdb`.
 
 mod scopes;
 
@@ -19,10 +19,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the server may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// In the refusal of a member that has only some of its group's scopes.
+/// Text that identifies the error of a member that has only some of its group's scopes.
 const LACKS_SCOPE: &str = "has no complete copy of scope";
 
-/// In the refusal of a server that may lack its primary's latest writes.
+/// Text that identifies the error of a server that may lack its primary's latest writes.
 const IS_STALE: &str = "--allow-stale";
 
 type Stream = BufReader<Box<dyn Connection>>;
@@ -83,7 +83,8 @@ impl Backup {
             .expect("the command line has --rdb or --follow")
     }
 
-    /// As [`ask_for_file`]. Stale data is asked for only after a refusal, so that there is a warning, and older servers work.
+    /// Calls [`ask_for_file`]. With `--allow-stale`, the `rdb-stale` option is sent only after the server has refused, so that a warning
+    /// can be printed, and so that older servers without the option still work.
     fn begin(&self, server: &Endpoint, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
         match ask_for_file(server, self.target, more) {
             Err(error) if self.allow_stale && error.to_string().contains(IS_STALE) => {
@@ -140,7 +141,7 @@ fn connect(server: &Endpoint) -> io::Result<Stream> {
     Ok(BufReader::with_capacity(PIECE_BYTES, connection))
 }
 
-/// Asks for the file, with `more` options of `REPLCONF`. Returns the connection, and the mark that will end the file.
+/// Requests the RDB file, with `more` as extra `REPLCONF` options. Returns the connection and the EOF mark.
 fn ask_for_file(server: &Endpoint, target: Target, more: &[&str]) -> io::Result<(Stream, Vec<u8>)> {
     let mut server = connect(server)?;
     let mut options = vec!["REPLCONF", "capa", "eof", "rdb-only", "1"];

@@ -1,6 +1,6 @@
-//! The command line, and from it, the environment and the configuration file to a [`Configuration`].
+//! Parses the command line, and builds a [`Configuration`] from the flags, the environment and the configuration file.
 //!
-//! clap's own errors and faults both exit with 2.
+//! Both usage errors from clap and invalid settings exit with code 2.
 
 mod flags;
 mod manual;
@@ -24,31 +24,31 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// What the command line comes to.
+/// The action that the command line asks for.
 pub(crate) enum Task {
-    /// Run a server; its configuration file, if it has one.
+    /// Run a server, with the path of its configuration file if it has one.
     Serve(Box<Configuration>, Option<PathBuf>),
-    /// Make a data directory of Redis's files.
+    /// Create a data directory from Redis's RDB or AOF files.
     Import(Import),
-    /// Make an RDB file of a data directory.
+    /// Write a data directory's keys to an RDB file.
     Export(Export),
-    /// Make an RDB file of a running server.
+    /// Fetch an RDB file from a running server, or continuously copy its log.
     Backup(Backup),
     /// Rebuild an earlier state.
     Restore(Restore),
-    /// Print the history.
+    /// Print the logged changes.
     Log(Log),
     /// Compare two running servers.
     Compare(Compare),
-    /// Look through a data directory.
+    /// Verify or repair a data directory.
     Check(Check),
-    /// Set a member's data aside.
+    /// Move a stopped member's data out of the way, so that it rejoins its group as a new member.
     Reset(Reset),
     /// Show running servers in the terminal.
     Top(Top),
-    /// Print a group once.
+    /// Print the status of a replication group once.
     Status(Status),
-    /// Everything asked for is done, or faults were reported.
+    /// Exit with this code, because the work is already done or errors were reported.
     Leave(ExitCode),
 }
 
@@ -115,16 +115,16 @@ const AFTER_HELP: &str = "Every setting has a flag, a key in kevy.toml and a var
 
 const TOP_KEYS: &str = "Keys: q quits, Tab shows the shards of the next server, p those of the primary, Up and Down scroll.";
 
-/// Exit code for a configuration that cannot be run, as clap's for a command line that cannot be read.
+/// The exit code for an invalid configuration. It matches clap's code for usage errors.
 const EXIT_FAULTS: u8 = 2;
 
 /// The configuration file that is read if none is named.
 const DEFAULT_FILE: &str = "kevy.toml";
 
-/// Longest configuration file in bytes: far more than the table needs, far less than memory.
+/// The maximum size of a configuration file. It is far above any real one, and only guards against exhausting memory.
 const CONFIG_MAX_BYTES: u64 = 1 << 20;
 
-/// Reads the command line, the environment and the file, and does what needs no server.
+/// Reads the command line, the environment and the configuration file. Runs `check-config`, `completions` and `man` directly.
 pub(crate) fn task() -> Task {
     let line = parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let file = line.file.or(line.config);
@@ -165,7 +165,7 @@ pub(crate) fn task() -> Task {
 fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap::Error> {
     let is_subcommand = |word: &str| word == "help" || Subtask::has_subcommand(word);
     let mut words: Vec<OsString> = words.into_iter().collect();
-    // The flags of the settings belong to the main command, so the subcommand goes behind them.
+    // clap knows the settings' flags only on the main command, so move `check-config` after them.
     let is_setting =
         |word: &OsString| word.as_encoded_bytes().starts_with(b"--") && word != "--help";
     if words.get(1).is_some_and(|word| word == "check-config") && words.iter().any(is_setting) {
@@ -174,7 +174,7 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<CommandLine, clap:
     CommandLine::try_parse_from(join_values(words, is_subcommand))
 }
 
-/// Flags of a server stand before a subcommand that starts none: they would do nothing.
+/// Reports the error of passing server flags to a subcommand that would ignore them.
 fn misplaced_flags() -> ExitCode {
     eprintln!(
         "kevy: subcommands other than check-config take their flags after the subcommand, and no server flags"
@@ -214,7 +214,7 @@ fn effective_settings(
     }
 }
 
-/// Prints the settings; a reader who has left early is no failure.
+/// Prints the effective settings as TOML. A closed pipe is not an error.
 fn print_settings(configuration: &Configuration) -> ExitCode {
     report("kevy: warning: ", &configuration.warnings);
     match io::stdout().write_all(configuration.to_toml().as_bytes()) {
@@ -253,7 +253,7 @@ fn config_file(
     Ok(None)
 }
 
-/// The file that an `include` names, or those that the wildcards in the last part of its path match, in order.
+/// Reads the files of an `include` directive, sorted by name. The last component of the path may contain wildcards.
 fn included_files(pattern: &str) -> Result<Vec<ConfigFile>, String> {
     let (directory, name) = pattern.rsplit_once('/').unwrap_or((".", pattern));
     let mut paths = vec![PathBuf::from(pattern)];
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_reach_the_settings_as_text() {
+    fn flag_values_are_passed_on_as_unvalidated_text() {
         assert_eq!(flags(&[]), pairs(&[]));
         assert_eq!(
             flags(&["--threads", "10", "--accept-shards=3", "--port", "x"]),
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_taken_as_redis_server_takes_them() {
+    fn redis_server_style_flags_are_accepted() {
         let line = "redis.conf --save 9 9 --save  --save 60 1 --save 5 100 --bind 127.0.0.1 -::1 --appendonly yes \
                     --replicaof h 1 --tls-cert-file x check-config";
         let line = parsed(&line.split(' ').collect::<Vec<_>>()).unwrap();
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_to_check_is_a_file_to_read() {
+    fn a_named_config_file_is_read_unless_it_is_missing_or_too_long() {
         let directory = std::env::temp_dir().join(format!("kevy-cli-{}", std::process::id()));
         std::fs::create_dir_all(&directory).unwrap();
         let path = directory.join("some.toml");

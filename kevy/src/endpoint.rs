@@ -1,4 +1,4 @@
-//! A running server as the subcommands reach it.
+//! The address of a running server, and blocking connections to it for the subcommands.
 
 use bytes::BytesMut;
 use kevy_proto::resp::{Encoder, RespVersion};
@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The longest line that is taken for a reply.
+/// The maximum length of a reply line.
 const LINE_BYTES: u64 = 4096;
 
 /// Where a server listens.
@@ -31,7 +31,7 @@ pub(crate) trait Connection: Read + Write + Send {}
 impl<T: Read + Write + Send> Connection for T {}
 
 impl Endpoint {
-    /// An IPv6 address may be in brackets.
+    /// Builds a TCP endpoint. An IPv6 `host` may be in brackets.
     pub(crate) fn tcp(host: &str, port: &str) -> Option<Self> {
         Some(Self {
             host: host.trim_matches(['[', ']']).into(),
@@ -48,7 +48,7 @@ impl Endpoint {
             .ok_or("give a host and a port, such as 10.0.0.1:6004")
     }
 
-    /// The timeouts are those of connecting, and of each read.
+    /// Opens a blocking connection. `read_timeout` applies to each read.
     pub(crate) fn connect(
         &self,
         connect_timeout: Duration,
@@ -88,7 +88,7 @@ pub(crate) fn call(server: &mut BufReader<impl Connection>, words: &[&str]) -> i
     words.iter().for_each(|word| encoder.bulk(word.as_bytes()));
     server.get_mut().write_all(&request)?;
     let (mut line, mut limited) = (Vec::new(), server.take(LINE_BYTES));
-    // Redis sends empty lines while it prepares.
+    // Redis sends empty lines as keep-alives while it prepares an RDB file.
     while line.trim_ascii().is_empty() {
         if limited.read_until(b'\n', &mut line)? == 0 {
             return Err(io::Error::other("the server has sent no reply"));
@@ -97,7 +97,7 @@ pub(crate) fn call(server: &mut BufReader<impl Connection>, words: &[&str]) -> i
     Ok(line.trim_ascii().to_vec())
 }
 
-/// The error for a reply that begins with this line.
+/// Converts an unexpected reply line into an error.
 pub(crate) fn unexpected(line: &[u8]) -> io::Error {
     let text = String::from_utf8_lossy(line.strip_prefix(b"-").unwrap_or(line));
     let text = text.replace(char::is_control, "?");

@@ -20,7 +20,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// How much is collected before it is written.
+/// The number of bytes buffered before each write.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// What to export, and where to.
@@ -44,7 +44,7 @@ pub(crate) enum Target {
     Valkey,
 }
 
-/// What goes into a file.
+/// The data to write to an RDB file.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) keyspaces: Vec<Keyspace>,
@@ -127,7 +127,7 @@ impl Export {
         write_rdb(&contents, &self.rdb, opener.now.unix)
     }
 
-    /// About how many bytes are to be read: logs are read twice.
+    /// Estimates the bytes to read, for reporting progress. Log files count double, because loading reads them twice.
     fn size_bytes(&self) -> Result<u64, TransferError> {
         let fault = TransferError::reading(&self.dir);
         let mut bytes = 0;
@@ -156,12 +156,12 @@ pub(crate) struct Written {
     version: FileVersion,
 }
 
-/// Writes the keys whose time has not come at `now` to a new file at `path`.
+/// Writes the keys that have not expired at `now` to a new RDB file at `path`.
 fn write_rdb(contents: &Contents, path: &Path, now: UnixMillis) -> Result<Written, TransferError> {
     write_new_file(path, |mut file| write_keys(contents, &mut file, path, now))
 }
 
-/// Lets `write` fill a new file, compressed if its name says so. It has that name once it is whole and durable.
+/// Creates a file that `write` fills, gzipped if `path` ends in `.gz`. It appears at `path` only once it is complete and synced.
 pub(crate) fn write_new_file<T>(
     path: &Path,
     write: impl FnOnce(&mut dyn Write) -> Result<T, TransferError>,
@@ -188,14 +188,14 @@ pub(crate) fn write_new_file<T>(
     }
 }
 
-/// The name of the file while it is written: beside the one it becomes.
+/// The temporary name under which the file is written, in the same directory.
 fn partial_name(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".partial");
     PathBuf::from(name)
 }
 
-/// Gives the file its name, unless that exists.
+/// Durably renames `partial` to `path`, and fails if `path` exists.
 fn publish(partial: &Path, path: &Path) -> Result<(), TransferError> {
     let fault = TransferError::writing(path);
     // A hard link fails if the name exists, whereas a rename would replace a file that was created meanwhile.

@@ -1,4 +1,4 @@
-//! The text of `INFO`, read back: for metrics and for `kevy top`.
+//! Parses `INFO` replies, for the metrics endpoint and the subcommands.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Info(BTreeMap<String, String>);
 
 impl Info {
-    /// What is not a field is left out.
+    /// Parses the `name:value` lines of a reply, and ignores all others.
     pub(crate) fn parse(text: &str) -> Self {
         Self::of_pairs(text.lines().filter(|line| !line.starts_with('#')), ':')
     }
@@ -30,7 +30,7 @@ impl Info {
         self.0.get(name).map(String::as_str)
     }
 
-    /// A finite number. Words for a state count as 1 if it is healthy, else as 0.
+    /// Parses a field as a finite number. Healthy states such as `ok` and `up` become 1, and unhealthy ones 0.
     pub(crate) fn number(&self, name: &str) -> Option<f64> {
         match self.text(name)? {
             "ok" | "up" | "online" => Some(1.0),
@@ -43,7 +43,7 @@ impl Info {
         self.text(name) == Some("1")
     }
 
-    /// The fields whose names begin with `prefix`, each with the rest of its name.
+    /// Parses each field `<prefix><suffix>:a=1,b=2`, and yields its suffix and its pairs.
     pub(crate) fn named_rows<'a>(
         &'a self,
         prefix: &'a str,
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn states_are_numbers_and_other_words_are_not() {
+    fn status_words_parse_as_one_or_zero_and_other_text_as_none() {
         let info = Info::parse("a:ok\nb:down\nc:nan\nd:1.5\ne:x");
         let numbers = ["a", "b", "c", "d", "e"].map(|name| info.number(name));
         assert_eq!(numbers, [Some(1.0), Some(0.0), None, Some(1.5), None]);

@@ -1,4 +1,4 @@
-//! The kevy server as a program: what the user asked for becomes settings, settings become a running server.
+//! The `kevy` binary, which runs the server or one of its subcommands.
 
 #![deny(unsafe_code)]
 
@@ -26,7 +26,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     startup::signals::emulate_default_action();
     let task = cli::task();
-    // Tools always use huge pages. A server turns them on later, by the size of its heap.
+    // Subcommands always use huge pages. A server enables them later, once its heap is large.
     memory::allow_huge_pages(!matches!(task, Task::Serve(..)));
     match task {
         Task::Serve(configuration, file) => server::run(*configuration, file),

@@ -1,4 +1,4 @@
-//! `kevy reset <dir>`: a stopped member forgets its data and its group. Nothing is deleted.
+//! `kevy reset <dir>` moves a stopped member's data and group state into a subdirectory, so that it starts as a new member.
 
 use crate::glommio_host::clock::HostClock;
 use crate::startup::StartError;

@@ -1,4 +1,4 @@
-//! A running server: one glommio executor with one shard per core, from the first check to the last exit code.
+//! Starts the server's shards, each on its own thread, and runs them until shutdown.
 
 mod launch;
 
@@ -63,7 +63,7 @@ pub(crate) fn run(configuration: Configuration, config_file: Option<PathBuf>) ->
     }
 }
 
-/// A shard whose thread died would leave its keys unanswered for ever: the process stops instead.
+/// Makes any panic abort the process, because requests for the keys of a dead shard would hang for ever.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -141,7 +141,7 @@ fn unusable(settings: &Settings, fault: &impl ToString) -> StartError {
     }
 }
 
-/// What every shard gets of the process.
+/// The process-wide resources that all shards share.
 struct Common {
     runtime: Runtime,
     directory: Arc<ServerDirectory>,
@@ -150,7 +150,7 @@ struct Common {
     board: Option<Board>,
 }
 
-/// Serves from the locked directory until the shards stop. They may ask to be started again.
+/// Binds the ports, opens the data directory and runs the shards until they stop. Returns their restart request, if any.
 fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restart>, StartError> {
     if let Some(board) = &common.board {
         board.reset(settings.server.threads);
@@ -176,7 +176,7 @@ fn open_and_run(mut settings: Settings, common: &Common) -> Result<Option<Restar
     result
 }
 
-/// Makes the data directory ready: the same files for each shard; none without a log.
+/// Opens the data directory, and returns each shard's configuration for the shared log. The result is empty if the log is off.
 fn open_data(settings: &Settings) -> Result<Vec<JournalConfig>, StartError> {
     if !settings.persistence.aof {
         return Ok(Vec::new());
@@ -313,7 +313,7 @@ fn run_shards(
         })
 }
 
-/// Waits until every shard accepts, or one has failed to.
+/// Waits until every shard is ready to accept connections. Returns false if one exits before that.
 fn all_are_ready(ready: &Receiver<()>, shards: usize) -> bool {
     ready.iter().take(shards).count() == shards
 }
@@ -329,7 +329,7 @@ fn end(executor: Running, shard: u16) -> Result<Option<Restart>, StartError> {
     }
 }
 
-/// Lists each address of the listeners that `are_meant` selects once, in the order of the shards.
+/// Formats the distinct addresses of the listeners whose kind matches `are_meant`, in shard order.
 fn addresses(listeners: &ListenersByShard, are_meant: impl Fn(ConnectionKind) -> bool) -> String {
     let mut shown: Vec<String> = Vec::new();
     let listeners = listeners.iter().flatten();
@@ -342,7 +342,7 @@ fn addresses(listeners: &ListenersByShard, are_meant: impl Fn(ConnectionKind) ->
     shown.join(", ")
 }
 
-/// A poller for each shard, and the doorbell that wakes it.
+/// Creates each shard's poller, and the handle with which other threads wake it.
 fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
     let polls = (0..shards)
         .map(|_| Poll::new())
@@ -354,7 +354,7 @@ fn doorbells(shards: u16) -> io::Result<(Vec<Poll>, Arc<[Doorbell]>)> {
     Ok((polls, doorbells.into()))
 }
 
-/// For `INFO server`.
+/// Collects the process details for `INFO server`, and the callbacks through which shards reach the operating system.
 fn describe_process(file: Option<PathBuf>) -> Process {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     Process {

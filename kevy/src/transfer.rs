@@ -1,4 +1,4 @@
-//! What import and export share: reading files in pieces, a line of progress every second, and what can go wrong.
+//! Shared by import and export: chunked file reading, progress reports and the error type.
 
 use crate::startup::StartError;
 use flate2::read::MultiGzDecoder;
@@ -18,12 +18,12 @@ use std::time::{Duration, Instant};
 const PIECE_BYTES: usize = 1 << 20;
 /// The name that stands for standard input or output.
 pub(crate) const STANDARD_STREAM: &str = "-";
-/// What a file begins with that gzip has compressed.
+/// The first bytes of a gzip file.
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// How often progress is told.
+/// The interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
-/// Why keys cannot be brought in or out.
+/// Why an import, an export or a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TransferError {
     /// A file cannot be read.
@@ -42,12 +42,12 @@ pub(crate) enum TransferError {
         /// The error from the operating system.
         error: io::Error,
     },
-    /// A server does not send its keys.
+    /// Fetching a backup from a server failed.
     #[error("no backup from {address}: {error}")]
     Server {
-        /// Where it was looked for.
+        /// The server's address.
         address: String,
-        /// What the system or the server says.
+        /// The I/O error, or the server's error reply.
         error: io::Error,
     },
     /// The data directory cannot be used.
@@ -56,13 +56,13 @@ pub(crate) enum TransferError {
     /// There is no data directory to read.
     #[error("{} holds no kevy data. A server without the log keeps its data in an RDB file (dump.rdb), which needs no export", .0.display())]
     NoData(PathBuf),
-    /// A file that is to be made is there already.
+    /// The output file already exists.
     #[error("{} exists already: choose another file name", .0.display())]
     Exists(PathBuf),
     /// The data directory has files.
     #[error("data directory {} is not empty: choose an empty or new directory", .0.display())]
     DirectoryUsed(PathBuf),
-    /// A directory does not hold one manifest.
+    /// A directory does not contain exactly one AOF manifest.
     #[error("{} holds {count} manifests of append-only files: name a directory with one (Redis calls it appendonlydir), or a file", directory.display())]
     Manifests {
         /// The directory.
@@ -94,7 +94,7 @@ pub(crate) enum TransferError {
         /// What is wrong.
         fault: AofFault,
     },
-    /// An append-only file that others follow ends in the middle.
+    /// An append-only file other than the last is truncated.
     #[error("{}: at byte {offset}: the file ends in the middle of a request or transaction, and others follow it", path.display())]
     AofTruncated {
         /// The file.
@@ -109,12 +109,12 @@ pub(crate) enum TransferError {
         path: PathBuf,
         /// Where the request begins.
         offset: u64,
-        /// Its name.
+        /// The command's name.
         name: String,
         /// Why the request failed.
         reason: String,
     },
-    /// A file names a database beyond the last.
+    /// A file selects a database number that is out of range.
     #[error("{}: it names database {}, and kevy has at most {}", .0.display(), .1, kevy_proto::log::MAX_DATABASES)]
     Database(PathBuf, u64),
     /// A key has a type that kevy does not have.
@@ -137,13 +137,13 @@ pub(crate) enum TransferError {
         /// What `FUNCTION LOAD` replies.
         error: ErrorReply,
     },
-    /// What should be an RDB file has no bytes.
+    /// The input should be an RDB file, but is empty.
     #[error("{} is empty: check the command that wrote it", .0.display())]
     Empty(PathBuf),
     /// A file holds a key more than once.
     #[error("the file holds a duplicate key: it is damaged, and Redis would not load it either")]
     KeyTwice,
-    /// A key cannot be written in the version asked for.
+    /// A key cannot be represented in the requested RDB version.
     #[error(transparent)]
     NeedsNewer(#[from] NeedsNewer),
 }
@@ -157,7 +157,7 @@ impl TransferError {
         })
     }
 
-    /// For `map_err`: the file that was being read.
+    /// Returns a `map_err` closure for errors while reading `path`.
     pub(crate) fn reading(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| Self::Read {
             path: path.to_owned(),
@@ -165,7 +165,7 @@ impl TransferError {
         }
     }
 
-    /// For `map_err`: the file that was being written.
+    /// Returns a `map_err` closure for errors while writing `path`.
     pub(crate) fn writing(path: &Path) -> impl Fn(io::Error) -> Self {
         move |error| Self::Write {
             path: path.to_owned(),
@@ -174,7 +174,7 @@ impl TransferError {
     }
 }
 
-/// A file or standard input, piece by piece; decompressed if gzip has made it.
+/// Reads a file or standard input in chunks, and decompresses it if it is gzipped.
 pub(crate) struct Pieces {
     path: PathBuf,
     file: Box<dyn Read>,
@@ -213,12 +213,12 @@ impl Pieces {
         &self.path
     }
 
-    /// Reads to the end, where gzip's checksum is; how many bytes that were.
+    /// Discards the rest of the input, which also verifies a gzip checksum. Returns the number of bytes discarded.
     pub(crate) fn skip_rest(&mut self) -> Result<u64, TransferError> {
         io::copy(&mut self.file, &mut io::sink()).map_err(TransferError::reading(&self.path))
     }
 
-    /// The next piece, or `None` at the end. Updates `progress`, with `keys` keys so far.
+    /// Reads the next chunk, or returns `None` at the end. Updates `progress`, with `keys` as the number of keys loaded so far.
     pub(crate) fn next(
         &mut self,
         progress: &mut Progress,

@@ -1,4 +1,4 @@
-//! docs/COMMANDS.md is what the rows of the commands and docs/COMPATIBILITY.md say. `KEVY_BLESS=1` rewrites it.
+//! Checks that docs/COMMANDS.md matches the command metadata and docs/COMPATIBILITY.md. `KEVY_BLESS=1` regenerates it.
 
 use kevy_node::commands::document;
 use std::path::Path;

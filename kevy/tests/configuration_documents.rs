@@ -1,4 +1,4 @@
-//! docs/CONFIGURATION.md and kevy.toml.example are what the table of directives says. `KEVY_BLESS=1` rewrites them.
+//! Checks that docs/CONFIGURATION.md and kevy.toml.example match the table of settings. `KEVY_BLESS=1` regenerates them.
 
 use kevy_node::settings::document;
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! What a command does, where its flags and keys do not tell.
+//! Classifies commands by behaviour that their flags and key positions do not express.
 
 use super::{Flags, Row};
 
-/// Programs build a [`Row`] by a struct literal, so it cannot gain a field. Its kind is in the top bits of its flags.
+/// The kind is stored in the top bits of the flags, because a new field would break programs that build a [`Row`] with a struct literal.
 const KIND_SHIFT: u32 = 26;
 
 /// What a command does. It decides the flags of its keys and any special treatment, so no code compares names.
@@ -59,9 +59,9 @@ pub enum Kind {
     Sort,
     /// Copies a value, perhaps to another database.
     Copy,
-    /// Gives a value another key.
+    /// Renames a key.
     Rename,
-    /// Gives a value another key, unless that key exists.
+    /// Renames a key, unless the new name exists.
     RenameIfAbsent,
     /// Moves a key to another database.
     Move,
@@ -97,7 +97,7 @@ pub enum Kind {
     Unsubscribe,
     /// Makes the session a monitor.
     Monitor,
-    /// Concerns the connection, although it is of another group.
+    /// Acts on the connection, although Redis documents it in another command group.
     Connection,
     /// Has the same result on any server, within a transaction.
     Stateless,

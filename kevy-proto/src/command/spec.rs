@@ -1,10 +1,9 @@
-//! A command's row as it is written beside its function. These items may change in any release.
+//! The form in which a command is declared next to its handler. These items may change in any release.
 
 use super::{Flags, Keys, Kind, Placement, Row};
 use alloc::boxed::Box;
 
-/// Everything that describes one command. Requests are dispatched by the [`Row`] that is derived from it, a released type
-/// that cannot gain a column.
+/// The full description of one command. Dispatch uses the [`Row`] derived from it, which is public API and so cannot gain fields.
 #[derive(Debug)]
 pub struct Spec<H: 'static> {
     /// Lower-case name; for a subcommand its own name only (`encoding` in `OBJECT ENCODING`).
@@ -13,9 +12,9 @@ pub struct Spec<H: 'static> {
     pub arity: i32,
     /// What the command may do and where it may run.
     pub flags: Flags,
-    /// Where its keys stand.
+    /// The positions of the command's keys among its arguments.
     pub keys: Keys,
-    /// Which shards run it and how their replies become one.
+    /// Which shards run the command, and how their replies are merged.
     pub placement: Placement,
     /// The group of Redis's documentation (`string`, `generic`, `server`, ...).
     pub group: &'static str,
@@ -29,14 +28,14 @@ pub struct Spec<H: 'static> {
     pub syntax: &'static str,
     /// The tips of `COMMAND INFO`, in Redis's order.
     pub tips: &'static [Tip],
-    /// The function.
+    /// The handler that runs the command.
     pub run: H,
     /// The subcommands, if this is a container; then `run` is never reached.
     pub subcommands: &'static [Spec<H>],
 }
 
 impl<H: Copy> Spec<H> {
-    /// Sets the kind, of which a command has one.
+    /// Sets the command's kind. It may be set only once.
     #[must_use]
     pub const fn of(mut self, kind: Kind) -> Self {
         self.flags = self.flags.of(kind);
@@ -139,7 +138,7 @@ impl Tip {
         }
     }
 
-    /// Whether the tip concerns a command that goes to several nodes.
+    /// Whether the tip is a `request_policy` or a `response_policy`.
     pub fn is_policy(self) -> bool {
         !matches!(self, Self::RandomOutput | Self::RandomOrder)
     }

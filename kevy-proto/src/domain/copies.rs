@@ -1,11 +1,11 @@
-//! What the log of a member with scopes says about its keys. These notes lie between the effects, so a crash, a repair and a
-//! copied directory all leave positions that fit the keys.
+//! Metadata entries (*notes*) that record how far a member has replicated each scope. They are logged among the writes, so the positions
+//! still match the keys after a crash, a log repair or a copy of the directory.
 
 use super::wire::{wire_enum, wire_struct};
 use super::{History, Position, Regions, Shape};
 use alloc::vec::Vec;
 
-/// What a member has of a region.
+/// The state of a member's local copy of a key region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Contents {
     /// The member has no keys, and no position.
@@ -14,16 +14,16 @@ pub enum Contents {
     Unknown,
     /// The member has some of a writer's keys: its first full sync, or a deletion, is incomplete.
     Partial,
-    /// The keys are the state at the end of this history.
+    /// The copy is complete, and reflects all writes of this history.
     Whole(History),
-    /// The keys are being replaced by those of a file. A start resumes that.
+    /// The keys are being replaced from a full-sync file. The replacement resumes after a restart.
     Installing(Spool),
 }
 
 wire_enum!(Contents { 0 => Empty, 1 => Unknown, 2 => Partial, 3 => Whole(history), 4 => Installing(spool) });
 
 impl Contents {
-    /// The history of a whole copy.
+    /// The replication history, if the copy is complete.
     pub fn history(&self) -> Option<&History> {
         if let Self::Whole(history) = self {
             Some(history)
@@ -36,9 +36,9 @@ impl Contents {
 /// A durable file with the frames of a complete full sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spool {
-    /// The domain that has received it, which names the file.
+    /// The domain that received the full sync. The file is named after it.
     pub shape: Shape,
-    /// The state that it holds.
+    /// The replication history of the data in the file.
     pub history: History,
     /// The keys to be replaced may have writes that this full sync lacks, so they must be saved first.
     pub must_save: bool,
@@ -56,14 +56,14 @@ pub struct Copies(pub Vec<(Shape, Regions<Contents>)>);
 
 wire_struct!(Copies { 0 });
 
-/// An entry of the log about [`Copies`].
+/// A metadata entry in the log that updates [`Copies`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// Replaces the contents of all domains. Each run and each snapshot has one.
+    /// Replaces the contents of all domains. It is written once per process run, and in each snapshot.
     All(Copies),
     /// Replaces the contents of one domain.
     One(Shape, Regions<Contents>),
-    /// The next entry of effects holds a record of each of these domains, which may be none. It counts only together with that
+    /// The next log entry of writes advances these domains (possibly none) to these positions. The note is valid only together with that
     /// entry. An entry without this note was written outside the group, and makes all contents unknown.
     Records(Vec<(Shape, Position)>),
 }
@@ -71,7 +71,7 @@ pub enum Note {
 wire_enum!(Note { 0 => All(copies), 1 => One(shape, contents), 2 => Records(positions) });
 
 impl Copies {
-    /// Takes a note into account.
+    /// Updates the state of the domains from a note in the log.
     pub fn apply(&mut self, note: &Note) {
         match note {
             Note::All(copies) => self.clone_from(copies),

@@ -15,20 +15,20 @@ use bytes::{Buf, Bytes, BytesMut};
 
 /// Names the protocol and its version. Earlier releases take it for an invalid frame, and close the connection.
 pub const PREAMBLE: [u8; 8] = *b"\xffKG\xff v3\n";
-/// The longest frame before a subscription is accepted.
+/// The maximum frame length on a connection until its subscription is accepted.
 pub const MAX_CONTROL_BYTES: u64 = 2 * 1024 * 1024;
 const HEADER_BYTES: usize = 12;
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The sender's state, and what it announces beside that.
+    /// The sender's election state, and its announcement (group id, client addresses and so on).
     Heartbeat(Heartbeat, Box<Announcement>),
     /// The sender asks for keys or records.
     Subscribe(Subscription),
     /// The sender ends the stream, for this reason.
     Refused(String),
-    /// The sender has processed this many more bytes of entries.
+    /// Flow control: the sender has processed this many more bytes of entries.
     Credit(u64),
     /// Records follow, from the subscriber's position on.
     Resume,
@@ -36,17 +36,17 @@ pub enum Frame {
     FullSync(Option<History>),
     /// In a full sync: log entries, each of which rebuilds a key.
     Keys(Bytes),
-    /// In a full sync: log entries that change keys which were sent. An empty one ends the pieces of a large value.
+    /// In a full sync: log entries that change keys already sent. An empty frame ends a large value that was sent in several chunks.
     Changes(Bytes),
-    /// The full sync is complete, and has led to this state. Records follow.
+    /// The full sync is complete, and the data now has this history. Incremental records follow.
     Synced(Option<History>),
     /// Consecutive records, each a log entry.
     Records(Vec<(Position, Bytes)>),
-    /// The subscriber is to sync its log now. From the subscriber: it is still installing a full sync.
+    /// To the subscriber: fsync the log now. From the subscriber: it is still installing a full sync.
     Sync,
     /// The offsets that the subscriber has applied, and made durable.
     Ack(u64, u64),
-    /// [`Frame::Keys`] on the wire: a Zstandard frame with its entries.
+    /// A [`Frame::Keys`] whose entries are compressed with Zstandard.
     CompressedKeys(Bytes),
 }
 
@@ -61,13 +61,13 @@ wire_enum!(Frame {
 pub struct Subscription {
     /// The subscriber.
     pub from: NodeId,
-    /// The member that the subscriber expects.
+    /// The member that the subscriber intends to reach.
     pub to: NodeId,
     /// A checksum of the group's id.
     pub group: u32,
     /// The domain.
     pub shape: Shape,
-    /// The term, which both must be in.
+    /// The subscriber's election term, which must match the receiver's.
     pub term: u64,
     /// The keys that the subscriber wants.
     pub region: Regions<bool>,
@@ -93,10 +93,10 @@ wire_struct!(Subscription {
 pub enum Purpose {
     /// The member follows the writer.
     Follow,
-    /// The member has won the term, and fetches the best copy.
+    /// The member has won the election, and catches up from the most up-to-date member.
     CatchUp,
-    /// The member has won a term in which no copy has a position, and adds the other member's keys
-    /// to its own.
+    /// The member has won an election in which no member's data has a replication position, and merges the
+    /// other member's keys into its own.
     Merge,
 }
 
@@ -179,7 +179,7 @@ impl Frame {
             .ok_or(FrameFault::Damaged)
     }
 
-    /// How many bytes of log entries the frame carries, if it is of a kind that does.
+    /// The size of the log entries in the frame, or `None` for a kind of frame that carries no entries.
     pub fn entry_bytes(&self) -> Option<usize> {
         if let Self::Keys(entries) | Self::Changes(entries) = self {
             Some(entries.len())

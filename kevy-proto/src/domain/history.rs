@@ -4,19 +4,19 @@ use super::wire::{Wire, wire_struct};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// How many earlier branches a history names. A copy from before those counts as diverged.
+/// The maximum number of earlier branches that a history remembers. A replica on an older branch is treated as diverged.
 const MOST_ANCESTORS: usize = 128;
-/// A greater offset is malformed, so counting on from one, or adding up those of all scopes, cannot overflow.
+/// Larger offsets are rejected as malformed, so that incrementing an offset, or summing those of all scopes, cannot overflow.
 const MAX_OFFSET: u64 = 1 << 56;
 
-/// The last record that a copy has applied. A greater position has every acknowledged write of a smaller one.
+/// Identifies the last record that a member has applied. Data at a greater position includes every acknowledged write of a smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The term in which the record was written.
     pub term: u64,
     /// The number of the record.
     pub offset: u64,
-    /// A random id that the writer drew for the term. It is 0 for a copy of an earlier release, whose records are not known.
+    /// A random id that the writer chose for the term. It is 0 for data written by an earlier release, whose records are unknown.
     pub branch: u64,
 }
 
@@ -35,13 +35,13 @@ impl Wire for Position {
     }
 }
 
-/// A position, and the branches that led to it.
+/// A replication position and its ancestry. A *branch* is the sequence of records that one writer wrote in one term.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct History {
     position: Position,
     /// The last record of each earlier branch that this history includes, the oldest first.
     ancestors: Vec<Position>,
-    /// The earliest offset from which records lead to `position`. Copies were merged there, so an older copy needs a full sync.
+    /// The earliest offset from which a follower can resume. Data sets were merged at this offset, so an older follower needs a full sync.
     base: u64,
 }
 
@@ -65,17 +65,17 @@ impl History {
         }
     }
 
-    /// The last record.
+    /// The position of the last record.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The last record of each branch, the oldest first.
+    /// The end position of each branch, oldest first.
     pub fn branches(&self) -> impl Iterator<Item = Position> {
         self.ancestors.iter().copied().chain([self.position])
     }
 
-    /// Adds the next record.
+    /// Advances to the position of the next record, which may start a new branch.
     pub fn advance(&mut self, next: Position) {
         if next.branch != self.position.branch {
             self.ancestors
@@ -91,12 +91,12 @@ impl History {
             .any(|end| end.branch == position.branch && position.offset <= end.offset)
     }
 
-    /// Whether records alone lead from `position` to the end of this history.
+    /// Whether a follower at `position` can catch up by replaying records, without a full sync.
     pub fn continues(&self, position: Position) -> bool {
         position.branch != 0 && position.offset >= self.base && self.includes(position)
     }
 
-    /// The last record that `other` has too, if the records from there on are all that `other` lacks.
+    /// The last position that both histories share, provided that replaying records from there leads to the end of this history.
     pub fn fork(&self, other: &Self) -> Option<Position> {
         let shared = self.branches().filter_map(|own| {
             Some(own.min(other.branches().find(|end| end.branch == own.branch)?))
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_copies_are_included_but_cannot_resume() {
+    fn a_merged_history_includes_its_ancestors_but_cannot_be_resumed_from_them() {
         let merged = History::new(at(3, 10), alloc::vec![at(1, 9), at(2, 4), at(1, 5)]);
         assert!(
             merged.includes(at(2, 4)) && merged.includes(at(1, 5)) && !merged.includes(at(1, 6))

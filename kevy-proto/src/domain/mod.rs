@@ -1,4 +1,4 @@
-//! What the members of a group exchange and store.
+//! The messages that the members of a group exchange, and the state that they persist.
 //!
 //! A *domain* is a set of keys with one writer and one history: a scope, or the keys under no scope.
 //!

@@ -1,7 +1,7 @@
-//! Facts that hold for each key of a domain.
+//! Maps the keys of a domain to values, by key prefix.
 //!
-//! An edit of `scopes` divides the keys anew. A fact about each key stays true, so a new domain inherits the facts of all domains
-//! that it overlaps. Until its first writer has unified them, it consists of several *regions*.
+//! Editing the `scopes` setting repartitions the keys into new domains. Each key keeps its metadata, so a new domain inherits values from
+//! all old domains that it overlaps. It consists of several *regions* until its first writer has unified them.
 
 use super::Wire;
 use super::wire::wire_struct;
@@ -11,8 +11,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
-/// What the keys of a region or a domain begin with. It is empty for the keys under no scope. A key belongs to the longest stem
-/// that it begins with.
+/// The key prefix of a region or a domain. It is empty for the keys outside all scopes. A key belongs to the longest matching stem.
 pub type Stem = Arc<str>;
 
 /// The index of the longest of `stems` that `key` begins with.
@@ -26,14 +25,14 @@ pub fn enclosing<'a>(stems: impl IntoIterator<Item = &'a Stem>, key: &str) -> Op
         .map(|(index, _)| index)
 }
 
-/// Identifies the keys of a domain: a checksum of its stem and of the stems that are cut out of it.
+/// Identifies the key set of a domain: a checksum of its prefix and of the nested prefixes that belong to other domains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Shape(pub u32);
 
 wire_struct!(Shape { 0 });
 
 impl Shape {
-    /// The shape of the domain `stem`, among the domains `all`.
+    /// Computes the shape of the domain with prefix `stem`, given the prefixes of `all` domains.
     pub fn of(stem: &str, all: &[Stem]) -> Self {
         let inner = all.iter().map(|other| &**other);
         let mut parts: Vec<_> = inner
@@ -57,7 +56,8 @@ impl<T: Clone + PartialEq> Regions<T> {
         Self(vec![(Arc::clone(stem), value)])
     }
 
-    /// What the domains `old` say about the domain at `index` of the table `stems`. `None` if they do not cover it.
+    /// Builds the regions of the new domain `stems[index]`, in which each key keeps its value from `old`. Returns `None` if the old
+    /// domains do not cover the new one.
     pub fn inherit<'a>(
         old: impl Iterator<Item = &'a Self>,
         stems: &[Stem],
@@ -84,7 +84,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         }))
     }
 
-    /// Omits each region that has the value of the one around it.
+    /// Builds a region for each stem, omitting those whose value equals that of the enclosing region.
     fn from_fn<'a>(
         stems: impl Iterator<Item = &'a Stem>,
         mut value_of: impl FnMut(&Stem) -> T,
@@ -102,7 +102,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         regions
     }
 
-    /// The stem of the domain.
+    /// The key prefix of the whole domain.
     pub fn stem(&self) -> &Stem {
         &self.0[0].0
     }
@@ -117,7 +117,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         (self.0.len() == 1).then(|| self.outer())
     }
 
-    /// As [`Regions::only`], to change it.
+    /// The mutable version of [`Regions::only`].
     pub fn only_mut(&mut self) -> Option<&mut T> {
         (self.0.len() == 1).then(|| &mut self.0[0].1)
     }
@@ -153,7 +153,7 @@ impl<T: Clone + PartialEq> Regions<T> {
         })
     }
 
-    /// Gives the keys that are true in `selection` another value.
+    /// Assigns `value` to the keys for which `selection` is true.
     pub fn set(&mut self, selection: &Regions<bool>, value: &T) {
         *self = self.zip(selection, |old, is_selected| {
             if *is_selected { value } else { old }.clone()
@@ -173,7 +173,7 @@ impl<T: Clone + PartialEq> Regions<T> {
 }
 
 impl Regions<bool> {
-    /// Selects one of the regions `all`, which include the domain's stem.
+    /// Returns a selection that is true only for the region `stem`. `all` lists every region's stem, including the domain's own.
     pub fn select<'a>(all: impl Iterator<Item = &'a Stem>, stem: &str) -> Self {
         Self::from_fn(all, |other| **other == *stem)
     }

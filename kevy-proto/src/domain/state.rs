@@ -21,7 +21,7 @@ pub const STATE_FORMAT: u32 = 3;
 /// The maximum length of the file.
 pub const MAX_STATE_BYTES: usize = 4 * 1024 * 1024;
 
-/// What a member must not forget about one domain.
+/// A member's durable election state for one domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Ballot {
     /// The newest term that the member knows.
@@ -42,7 +42,7 @@ wire_struct!(Ballot {
 });
 
 impl Ballot {
-    /// The ballot of a member that knows nothing.
+    /// The ballot of a member that has no stored election state.
     pub fn lost(stem: &Stem) -> Self {
         Self {
             term: 0,
@@ -52,12 +52,12 @@ impl Ballot {
         }
     }
 
-    /// Whether it is the ballot of a member that knows nothing.
+    /// Whether the member has no stored election state.
     pub fn is_lost(&self) -> bool {
         self.term == 0 && !self.is_trusted
     }
 
-    /// The ballot for the domain at `index` of `stems`, from the ballots `old` of another table. Terms only grow for each key.
+    /// Derives the ballot of the domain `stems[index]` from the `old` ballots, after `scopes` has changed. No key's term ever decreases.
     pub fn inherit(old: &[&Self], stems: &[Stem], index: usize) -> Option<Self> {
         let outer = old[enclosing(
             old.iter().map(|ballot| ballot.in_sync.stem()),
@@ -77,7 +77,7 @@ impl Ballot {
     }
 }
 
-/// A file of keys with writes that a later writer lacks.
+/// Describes a file that preserves keys whose writes were never replicated to the next writer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedKeys {
     /// The number in its name.
@@ -108,7 +108,7 @@ pub struct State {
     pub node: NodeId,
     /// One for each domain.
     pub ballots: Vec<Ballot>,
-    /// The scopes that this member asks back, because it has lost its state or its copy.
+    /// The scopes that this member asks to have handed back, because it has lost its election state or its data.
     pub wanted_back: Vec<Stem>,
     /// The files of unreplicated keys, the oldest first.
     pub saved: Vec<SavedKeys>,
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn any_damage_is_noticed() {
+    fn a_corrupted_or_truncated_state_file_is_rejected() {
         for at in 0..FILE.len() {
             let mut changed = FILE.to_vec();
             changed[at] ^= 1;

@@ -1,11 +1,11 @@
-//! The heartbeat, which is the only message of an election. It states what is true of its sender, so it may be lost or repeated.
+//! The heartbeat, which is the only election message. It carries the sender's current state, so losing or repeating one is harmless.
 
 use super::wire::{wire_enum, wire_struct};
 use super::{Ballot, Position, Regions, Shape};
 use crate::election::NodeId;
 use alloc::vec::Vec;
 
-/// What one member tells another about all domains.
+/// The periodic message in which a member reports its state in all domains to one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Heartbeat {
     /// The sender.
@@ -20,9 +20,9 @@ pub struct Heartbeat {
     pub echo: Option<u64>,
     /// The sender's disk is full, failing or hung.
     pub is_unhealthy: bool,
-    /// Without scopes: where it streams its whole log. A member with scopes streams each over its election port.
+    /// The port of the sender's replication stream, in a group without scopes. Scopes are replicated over the election port instead.
     pub stream_port: Option<u16>,
-    /// One for each of its domains.
+    /// The sender's status in each of its domains.
     pub domains: Vec<Status>,
 }
 
@@ -37,7 +37,7 @@ wire_struct!(Heartbeat {
     domains
 });
 
-/// What a member tells the others about one domain.
+/// A member's state in one domain, as reported in its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Status {
     /// The ballot that the member has stored. It acknowledges no write of an earlier term any more.
@@ -50,9 +50,9 @@ pub struct Status {
     pub is_free: bool,
     /// The newest resignation that the member knows.
     pub resignation: Resignation,
-    /// What the member has of the keys.
+    /// The state of the member's local copy of the keys.
     pub copies: Regions<Copy>,
-    /// What its settings and its operator want.
+    /// The member's preferences, which come from its settings and from operator commands.
     pub preferences: Preferences,
 }
 
@@ -83,12 +83,12 @@ pub enum RoleName {
 
 wire_enum!(RoleName { 0 => Recovering, 1 => Follower, 2 => Candidate, 3 => Elected, 4 => Writer });
 
-/// The winner of a term will never use its lease again. All earlier leases had ended before it won.
+/// Declares that the winner of a term will never use its lease again. All earlier leases had ended before it won.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resignation {
     /// The term, or 0 for none.
     pub term: u64,
-    /// The member that is to stand first.
+    /// The member that should be the first candidate in the next election.
     pub successor: Option<Successor>,
 }
 
@@ -105,16 +105,16 @@ pub struct Successor {
 
 wire_struct!(Successor { id, is_permanent });
 
-/// What a member has of a region.
+/// The state of a member's local copy of a key region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Copy {
-    /// Its position, unless it has no whole copy.
+    /// The replication position, or `None` if the copy is incomplete.
     pub position: Option<Position>,
     /// Its keys are being replaced, so it cannot supply them now.
     pub is_installing: bool,
     /// The member has keys of unknown origin.
     pub has_unknown_keys: bool,
-    /// An operator has accepted the loss of whatever it lacks.
+    /// An operator has accepted the loss of any writes that this copy lacks.
     pub is_forced: bool,
 }
 
@@ -125,21 +125,21 @@ wire_struct!(Copy {
     is_forced
 });
 
-/// What a member wants of a domain. The election reads only the priority.
+/// A member's preferences about who writes and replicates a domain. The election itself reads only `priority`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Preferences {
     /// The member with the smallest priority stands for election first. A member without one stands
     /// only as a successor.
     pub priority: Option<u8>,
-    /// The member keeps a copy.
+    /// The member replicates the domain.
     pub follows: bool,
-    /// The writer that its `scopes` names.
+    /// The domain's writer according to this member's `scopes` setting.
     pub configured: Option<NodeId>,
     /// The member is the configured writer, and asks to get the domain back.
     pub wants_back: bool,
-    /// The member is the writer, and asks this member to follow, before a move.
+    /// Set by the writer before a scope move: the target member, which should start replicating the scope.
     pub invited: Option<NodeId>,
-    /// The member has won, and its clients still wait. A move ends only after that.
+    /// The member has won the election, but does not serve clients yet. A scope move is complete only once it does.
     pub is_opening: bool,
 }
 
@@ -152,13 +152,13 @@ wire_struct!(Preferences {
     is_opening
 });
 
-/// The members that have every acknowledged write. A writer relies on such a set once a majority has stored it. The greater of
-/// two is the newer.
+/// The members that have every acknowledged write. A writer relies on such a set once a majority has stored
+/// it. Newer sets compare greater.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InSync {
-    /// The first record of the writer's term.
+    /// The position of the first record in the writer's term.
     pub start: Position,
-    /// Counts the sets of that term.
+    /// Increases with each new set within that term.
     pub version: u64,
     /// The writer.
     pub writer: NodeId,
@@ -182,12 +182,12 @@ wire_struct!(InSync {
     placement
 });
 
-/// What decides whether a scope returns to its configured writer.
+/// The state that decides whether a scope is handed back to its configured writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Placement {
-    /// The configured writer at the time when the scope was last placed on purpose. `None` after its keys have changed.
+    /// The configured writer when the scope was last assigned deliberately, not by failover. `None` after the scope's key set has changed.
     pub configured: Option<NodeId>,
-    /// The scope has been taken over since then.
+    /// Another member has taken the scope over since that assignment.
     pub is_takeover: bool,
 }
 

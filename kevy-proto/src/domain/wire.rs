@@ -99,7 +99,7 @@ wire_as_number!(
     bool: |number| (number <= 1).then_some(number == 1)
 );
 
-/// Each item takes at least a byte, so a length beyond the input is malformed.
+/// Reads the length of a sequence. Each item takes at least a byte, so a length beyond the remaining input is malformed.
 fn take_length(input: &mut Bytes) -> Option<usize> {
     let length = usize::try_from(u64::take(input)?).ok()?;
     (length <= input.len()).then_some(length)

@@ -1,4 +1,4 @@
-//! What a member tells the others of its group, and for the sake of clients. Its frame is of a kind that release 0.1.0 skips.
+//! The announcement that accompanies heartbeats: a member's group identity and client addresses. Release 0.1.0 skips this kind of frame.
 
 use super::encode::kind;
 use super::{Envelope, field, frame, take_field};
@@ -28,31 +28,31 @@ const KEEP_ALIVE: u8 = 42;
 const REDIS: u8 = 43;
 const REGION: u8 = 48;
 
-/// Where a member's clients connect, beyond what the table of members says.
+/// Information about a member that the `peers` setting lacks, such as the addresses that its clients use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Announcement {
-    /// The host that clients are told, if it is not the table's.
+    /// The host name to advertise to clients, if it differs from the one in `peers`.
     pub host: Option<String>,
     /// In cluster mode, clients reach shard `i` at this port + 1 + `i`.
     pub shard_port_base: Option<u16>,
-    /// Where the member answers as a Sentinel only.
+    /// The port on which the member serves only Sentinel commands.
     pub sentinel_port: Option<u16>,
     /// A client of the sender wants the primary of this epoch to hand over.
     pub failover: Option<Epoch>,
-    /// The number of its shard ports, if it answers there for the keys of all scopes. Earlier releases send it only with scopes.
+    /// The number of per-shard ports, if the member answers on them for the keys of all scopes. Earlier releases send it only with scopes.
     pub cluster_shards: Option<u16>,
     /// The sender's disk is full, failing or hung, or a shard is stuck.
     pub is_sick: bool,
-    /// The sender accepts keep-alive connections that name this token, which is new in each run.
+    /// The token that a keep-alive connection to the sender must present. It changes at each restart.
     pub keep_alive: Option<u64>,
     /// The sender's group. Releases before 0.1.1 send none.
     pub hello: Option<Hello>,
-    /// The members of its group, once that has an id.
+    /// The group's member list, once the group has an id.
     pub list: Option<ListStatus>,
-    /// The entry in `peers` of a member of that list, if the receiver's setting lacks it.
+    /// The `peers` entry of a listed member that is missing from the receiver's own `peers` setting.
     pub missing_peer: Option<String>,
-    /// Before the first election: the branches that led to the sender's data, if it has any.
+    /// The ids of the replication histories that led to the sender's data, if any. They are sent only before the first election.
     pub branches: Vec<HistoryId>,
     /// With scopes: the status of key regions that the heartbeat itself does not cover.
     pub regions: Vec<RegionStatus>,
@@ -62,7 +62,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    /// Appends its frame, with the sender, the receiver and the table of `beside`.
+    /// Appends the announcement as a frame, with the same sender, receiver and member-table checksum as `beside`.
     pub fn encode(&self, beside: &Envelope, out: &mut BytesMut) {
         let parties = (&beside.from, &beside.to, beside.table);
         frame(out, kind::ANNOUNCE, parties, |out| self.put_fields(out));
@@ -177,7 +177,7 @@ fn list(mut bytes: &[u8]) -> Option<ListStatus> {
     })
 }
 
-/// A host goes into lines of words, so it has no spaces.
+/// Parses a host name. Whitespace is rejected because the name is later written into space-separated lines.
 fn host(bytes: &[u8]) -> Option<String> {
     let is_name =
         (1..=MAX_HOST_BYTES).contains(&bytes.len()) && bytes.iter().all(u8::is_ascii_graphic);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn other_kinds_and_unusable_hosts_are_not_read() {
+    fn decoding_rejects_other_frame_kinds_and_hosts_with_whitespace() {
         let mut other = BytesMut::new();
         encode_frame(&envelope(), &mut other);
         assert_eq!(Announcement::decode(&other), None);

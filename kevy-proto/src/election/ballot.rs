@@ -1,4 +1,4 @@
-//! What a member must not forget: the epoch it is in, and whom it gave its vote of that epoch.
+//! A member's durable election state: its current epoch, and its vote in that epoch.
 //!
 //! ```text
 //! kevy ballot 1
@@ -11,11 +11,10 @@
 //! The file is replaced as a whole: written under a temporary name, synced, renamed, and its directory synced. Only then may
 //! the election be told that it is durable.
 //!
-//! **What a fault means.** [`BallotFault::Version`]: another, newer kevy wrote it; do not start. Everything else: the member no
-//! longer knows what it promised, exactly as if the file were missing, and must say so to its election, which then does not vote,
-//! stand or promise anything before it has learned the current epoch from enough others, and counts its vote of that epoch
-//! as given. Its copy of the data counts as lost, too, until a primary has made it whole. The damaged file should be kept aside
-//! for whoever looks for the reason.
+//! **Handling errors.** [`BallotFault::Version`] means that a newer kevy wrote the file, and the server must not start. Treat any other
+//! error like a missing file, and report the loss to the election. The member then does not vote, campaign or promise until it has learned
+//! the current epoch from enough peers, and assumes that it has already voted in that epoch. Its data is untrusted, too, until it has
+//! resynced from a primary. Keep the damaged file for diagnosis.
 
 use super::NodeId;
 use crate::number::parse_digits;
@@ -32,27 +31,27 @@ pub const MAX_BALLOT_BYTES: usize = 256;
 const TITLE: &str = "kevy ballot ";
 const FORMAT: u32 = 1;
 
-/// An epoch, and what became of the vote in it.
+/// An election epoch, and this member's vote in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Ballot {
     /// The newest epoch that is known.
     pub epoch: Epoch,
     /// Who has this member's vote in it.
     pub vote: Vote,
-    /// What this member had acknowledged may be lost: its copy of the data is not to be counted on, and it does not vote, until
-    /// it has followed a primary up to its end.
+    /// This member may have lost writes that it acknowledged. Its data is untrusted, and it does not vote,
+    /// until it has fully caught up with a primary.
     pub hollow: bool,
 }
 
-/// What became of the vote of an epoch.
+/// A member's vote in one epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Vote {
-    /// The vote can still be given.
+    /// The member has not voted yet.
     #[default]
     None,
-    /// The vote is given.
+    /// The member has voted for this candidate.
     For(NodeId),
-    /// The vote may have been given: this member has lost its memory. It cannot be given again.
+    /// The member has lost its stored state and may already have voted, so it must not vote in this epoch.
     Unknown,
 }
 
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_a_short_text() {
+    fn the_file_encodes_to_the_expected_text() {
         let ballot = Ballot {
             epoch: Epoch(5),
             vote: Vote::For(NodeId::new("server-eu-1").unwrap()),
@@ -173,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
+    fn a_newer_format_and_a_damaged_file_give_different_errors() {
         let sealed = |body: &str| format!("{body}crc32c {:08x}\n", checksum(body.as_bytes()));
         let newer = sealed("kevy ballot 2\nepoch 5\nvote twice a b\n");
         assert_eq!(

@@ -9,7 +9,7 @@ use super::{
 use crate::replication::Epoch;
 use bytes::Buf;
 
-/// The length that stands before everything else.
+/// The size of a frame's length prefix.
 const LENGTH_BYTES: usize = 4;
 /// Version and kind.
 const BODY_HEADER_BYTES: usize = 2;
@@ -26,7 +26,7 @@ pub enum FrameFault {
     /// A field ends beyond the frame.
     #[error("field {0} of an election frame is truncated")]
     Field(u8),
-    /// A field has a value that it cannot have, or stands there twice.
+    /// A field has an invalid value, or occurs twice.
     #[error("field {0} of an election frame has an invalid value")]
     Value(u8),
     /// A required field is missing.
@@ -34,7 +34,7 @@ pub enum FrameFault {
     Missing(u8),
 }
 
-/// Reads the frame at the start of `buffer`, and how long it is; `None` if it is incomplete.
+/// Decodes the frame at the start of `buffer`. Returns it with its length, or `None` if it is incomplete.
 ///
 /// # Errors
 /// If the bytes are malformed, whatever follows them.
@@ -64,7 +64,7 @@ pub(crate) fn take_field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..usize::from(length))
 }
 
-/// Where the fields of a frame are, by their tags. Unknown ones are skipped.
+/// The field values of a frame, indexed by tag. Unknown tags are skipped.
 struct Fields<'a>([Option<&'a [u8]>; tag::LAST as usize + 1]);
 
 impl<'a> Fields<'a> {
@@ -282,7 +282,7 @@ mod tests {
         }
     }
 
-    /// A frame of these bytes after the length.
+    /// Prefixes `body` with its length.
     fn frame(body: &[u8]) -> Vec<u8> {
         let mut frame = (body.len() as u32).to_le_bytes().to_vec();
         frame.extend_from_slice(body);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_length_is_refused_if_invalid_and_otherwise_awaited() {
+    fn malformed_frames_are_rejected_and_a_valid_length_waits_for_its_body() {
         let faults: &[(&[u8], FrameFault)] = &[
             (b"\xff\xff\xff\xff", FrameFault::Length(u32::MAX)),
             (b"\xfd\x7f\0\0", FrameFault::Length(0x7ffd)),

@@ -1,4 +1,4 @@
-//! What the members of a group have announced, whether they elect a primary or have scopes.
+//! Keeps the latest announcement of each member, in groups with or without scopes.
 
 use super::Announcement;
 use crate::replication::Epoch;
@@ -30,13 +30,13 @@ impl Discovery {
         }
     }
 
-    /// What goes with a heartbeat at `now`.
+    /// Returns the announcement to send with a heartbeat at `now`, after dropping an expired failover request.
     pub fn announcement(&mut self, now: Instant) -> &Announcement {
         self.own.failover.take_if(|_| self.request_ends <= now);
         &self.own
     }
 
-    /// Asks the primary of `epoch` to hand over. False if that is being asked already.
+    /// Asks the primary of `epoch` to hand over. Returns false if that request is already pending.
     pub fn request_failover(&mut self, epoch: Epoch, now: Instant) -> bool {
         let is_new = self.announcement(now).failover != Some(epoch);
         if is_new {
@@ -45,7 +45,7 @@ impl Discovery {
         is_new
     }
 
-    /// Takes a member's announcement. Returns the epoch whose primary it asks to hand over.
+    /// Stores a member's announcement. If it requests a failover, returns the epoch whose primary should hand over.
     pub fn hear(&mut self, from: usize, mut announcement: Announcement) -> Option<Epoch> {
         let request = announcement.failover.take();
         (announcement.hello, announcement.list) = (None, None);
@@ -61,14 +61,14 @@ impl Discovery {
         &self.heard
     }
 
-    /// Whether the member at this place has last said that its disk is sick.
+    /// Whether the latest announcement of the member at this index reported a failing disk or a stuck shard.
     pub fn is_unhealthy(&self, member: usize) -> bool {
         self.heard[member]
             .as_ref()
             .is_some_and(|announcement| announcement.is_sick)
     }
 
-    /// How often the announcements of other members have changed.
+    /// The number of times that another member's announcement has changed.
     pub fn changes(&self) -> u64 {
         self.changes
     }

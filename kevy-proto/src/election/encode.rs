@@ -1,4 +1,4 @@
-//! Messages as bytes.
+//! Encodes election messages.
 
 use super::{Echo, Envelope, Message, NodeId, Positions, Refusal, Standing, VERSION};
 use crate::replication::Epoch;
@@ -37,7 +37,7 @@ pub(super) mod tag {
     pub(crate) const LAST: u8 = STREAM_PORT;
 }
 
-/// Appends the frame of a message. What is absent, false or zero is left out.
+/// Appends the frame of a message. Absent fields, false flags and zero epochs are omitted.
 pub fn encode_frame(envelope: &Envelope, out: &mut BytesMut) {
     let parties = (&envelope.from, &envelope.to, envelope.table);
     frame(out, kind_of(&envelope.message), parties, |out| {
@@ -148,7 +148,7 @@ fn positions(out: &mut BytesMut, positions: &Positions) {
     }
 }
 
-/// Standings on the wire.
+/// The roles, indexed by their wire code.
 pub(super) const STANDINGS: [Standing; 5] = [
     Standing::Starting,
     Standing::Follower,
@@ -167,7 +167,7 @@ fn standing_code(standing: Standing) -> u8 {
     }
 }
 
-/// Reasons on the wire.
+/// The reasons for refusing a vote, indexed by their wire code.
 pub(super) const REASONS: [Refusal; 6] = [
     Refusal::Stale,
     Refusal::Behind,

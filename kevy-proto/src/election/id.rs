@@ -5,11 +5,10 @@ use core::fmt;
 /// The longest name of a member.
 pub const MAX_NODE_ID_BYTES: usize = 32;
 
-/// A member's name: 1 to 32 visible ASCII characters, none of which has a meaning in a table of members or scopes. Names are
-/// ordered as their bytes are.
+/// A member's name: 1 to 32 visible ASCII characters, excluding the separators of the `peers` and `scopes` settings. Names sort bytewise.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId {
-    /// The name, and zeros: shorter names come before longer ones that begin with them.
+    /// The name, padded with zeros so that it sorts before longer names that begin with it.
     bytes: [u8; MAX_NODE_ID_BYTES],
     length: u8,
 }
@@ -29,7 +28,7 @@ pub enum NodeIdFault {
 }
 
 impl NodeId {
-    /// Takes a text for a name.
+    /// Validates a string as a member name.
     ///
     /// # Errors
     /// If the text is empty, is too long or has a forbidden character.
@@ -37,7 +36,7 @@ impl NodeId {
         Self::from_bytes(name.as_bytes())
     }
 
-    /// Takes bytes for a name.
+    /// Validates bytes as a member name.
     ///
     /// # Errors
     /// If the bytes are empty, are too long or are not all allowed characters.

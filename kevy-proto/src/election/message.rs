@@ -1,4 +1,4 @@
-//! The messages.
+//! The messages of the election protocol.
 
 use super::{NodeId, Positions};
 use crate::replication::Epoch;
@@ -16,7 +16,7 @@ pub struct Envelope {
     pub message: Message,
 }
 
-/// What one member says to another.
+/// An election message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// A periodic report that the sender is alive.
@@ -40,14 +40,13 @@ pub struct Heartbeat {
     pub epoch: Epoch,
     /// The sender's role in that epoch.
     pub standing: Standing,
-    /// Whom the sender takes for the primary of that epoch.
+    /// The member that the sender believes to be the primary of that epoch.
     pub primary: Option<NodeId>,
-    /// The number of the round this belongs to: larger with each round of one run of the sender, and beginning anywhere in
-    /// another.
+    /// The heartbeat round number. It increases with each round, and starts at an arbitrary value after a restart.
     pub round: u64,
     /// The last round that the sender received from the receiver.
     pub echo: Option<Echo>,
-    /// The newest epoch of which the sender knows that its primary has given it up.
+    /// The newest epoch whose primary has resigned, as far as the sender knows.
     pub resigned: Epoch,
     /// The sender is bound to no primary and would vote.
     pub free: bool,
@@ -72,16 +71,15 @@ pub struct Echo {
 /// The role of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Standing {
-    /// The member has just started, and neither votes nor stands.
+    /// The member has just started, and neither votes nor campaigns.
     Starting,
     /// The member follows a primary, or waits for one.
     Follower,
     /// The member asks for votes.
     Candidate,
-    /// The member has won and catches up with those who elected it. Its copy is not to be followed
-    /// yet.
+    /// The member has won, and is catching up with its voters. Replicas must not follow it yet.
     Elected,
-    /// The member has opened writes.
+    /// The member accepts writes.
     Primary,
 }
 
@@ -90,9 +88,9 @@ pub enum Standing {
 pub struct Offer {
     /// The epoch of the election.
     pub epoch: Epoch,
-    /// The newest epoch of which the candidate knows that its primary has given it up.
+    /// The newest epoch whose primary has resigned, as far as the candidate knows.
     pub resigned: Epoch,
-    /// How far the candidate's shards are.
+    /// The log positions of the candidate's shards.
     pub positions: Positions,
 }
 
@@ -101,7 +99,7 @@ pub struct Offer {
 pub struct Accept {
     /// The epoch of the election.
     pub epoch: Epoch,
-    /// How far the voter's shards are, after it stopped acknowledging anything of older epochs.
+    /// The log positions of the voter's shards, read after it stopped acknowledging writes of older epochs.
     pub positions: Positions,
 }
 
@@ -123,7 +121,7 @@ pub enum Refusal {
     Stale,
     /// The candidate's copy is behind the voter's.
     Behind,
-    /// The vote of this epoch is given.
+    /// The voter has already voted in this epoch.
     Voted,
     /// The voter heard from a primary a short time ago, or is one.
     HasPrimary,

@@ -1,4 +1,4 @@
-//! What the members of a cluster say to each other to agree on a primary, and what each of them must never forget.
+//! The messages by which the members of a cluster elect a primary, and the state that each must persist.
 //!
 //! ```text
 //! frame      length:u32  version:u8  kind:u8  field*          length counts what follows it; little-endian throughout
@@ -12,14 +12,14 @@
 //! ANNOUNCE   member -> all         before each of those: its group, and where its clients connect
 //! ```
 //!
-//! Every frame names its sender, its receiver and a checksum of the table of members, so that nothing is believed that was
-//! meant for somebody else, or that comes from a cluster of another size.
+//! Every frame carries its sender, its receiver and a checksum of the member table, so that a member can reject frames that were meant for
+//! another member, or that come from a cluster of another size.
 //!
 //! **Versions.** A frame of a newer version than [`VERSION`] is refused. Within a version only fields are added that may be
 //! ignored, with new tags, and kinds that may be ignored: readers skip the fields they do not know, and read a kind they do not
 //! know as [`Message::Unknown`]. A changed meaning needs a new version.
 //!
-//! What a member must not forget is its [`Ballot`]: the file `elect.meta`.
+//! A member's durable state is its [`Ballot`], which is stored in `elect.meta`.
 
 mod announcement;
 mod ballot;

@@ -1,4 +1,4 @@
-//! How far a member's copy of each shard is.
+//! A member's log position on each shard.
 
 use crate::replication::Epoch;
 use alloc::vec::Vec;
@@ -8,25 +8,24 @@ pub const MAX_SHARDS: usize = 1024;
 /// The length of an encoded position.
 pub(super) const POSITION_BYTES: usize = 16;
 
-/// Where one shard's log stands. Ordered by epoch, then by offset: since an epoch has one primary, of two positions the larger
-/// has everything that the smaller one has and that may have been acknowledged.
+/// The position of one shard's log, ordered by epoch and then by offset. An epoch has only one primary, so a log at a larger position
+/// contains every possibly acknowledged write of a log at a smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardPosition {
-    /// The epoch of its last entry. An elected primary begins with an entry on every shard.
+    /// The epoch of the log's last entry. A newly elected primary first writes an entry on every shard.
     pub epoch: Epoch,
-    /// How many entries led to it.
+    /// The number of entries up to this position.
     pub offset: u64,
 }
 
-/// Where all shards of a member stand.
+/// The log positions of all shards of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Positions(Vec<ShardPosition>);
 
-/// What candidates are compared by: the oldest epoch of any shard, then the sum of the offsets.
+/// The sort key for comparing candidates: the oldest epoch of any shard, then the sum of the offsets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rank {
-    /// The oldest epoch of any shard: a shard that has not joined the newest branch keeps its member from standing above those
-    /// that have.
+    /// The oldest epoch of any shard. A member with one shard in an old epoch ranks below a member whose shards are all in the newest.
     pub epoch: Epoch,
     /// How many entries all shards have.
     pub offsets: u128,
@@ -60,7 +59,7 @@ impl Positions {
         &self.0
     }
 
-    /// What candidates are compared by.
+    /// The sort key for comparing candidates.
     pub fn rank(&self) -> Rank {
         let epochs = self.0.iter().map(|shard| shard.epoch);
         Rank {
@@ -69,7 +68,7 @@ impl Positions {
         }
     }
 
-    /// Whether this has, shard by shard, all that `other` has.
+    /// Whether every shard is at or beyond its position in `other`.
     pub fn covers(&self, other: &Self) -> bool {
         let pairs = self.0.iter().zip(&other.0);
         self.0.len() == other.0.len() && pairs.into_iter().all(|(own, other)| own >= other)

@@ -10,15 +10,15 @@ use crate::slot::slot_of;
 #[doc(hidden)]
 pub const DERIVE: &[u8] = b"DERIVE";
 
-/// The request of a derived effect, which is given without its database.
+/// Returns `request` if `effect` is `DERIVE key request`. The caller must have stripped the database tag.
 #[doc(hidden)]
 #[inline]
 pub fn derived_request(effect: Args<'_>) -> Option<Args<'_>> {
     (effect.len() > 2 && effect.at(0) == DERIVE).then(|| effect.skip(2))
 }
 
-/// Whether an encoded entry reads keys that a reader may keep elsewhere, or not at all. Every reader keeps the two keys of a `RENAME`
-/// within one slot together. A scoped effect counts too, because it does not name its keys.
+/// Whether replaying an encoded entry reads keys that a replica may hold on another shard, or not at all. That is true of `DERIVE`, of a
+/// `RENAME` across slots (one slot is never split), and of `SCOPED`, which does not name its keys.
 #[doc(hidden)]
 pub fn needs_other_keys(entry: &[u8]) -> bool {
     let Some(Ok(Entry::Effects(effects) | Entry::Part(_, effects))) = Entries::of(entry).next()

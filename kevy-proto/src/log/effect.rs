@@ -1,4 +1,4 @@
-//! What an effect concerns: a database, and a key in it.
+//! Finds the database and the key of an *effect*, which is a write command in the form in which it is logged.
 //!
 //! An effect in database 0 is a plain request. One in another database has a further first argument, `@` and the number. So each
 //! effect stands alone, and effects can be selected or joined without knowing those before them.
@@ -6,13 +6,13 @@
 use crate::number::parse_i64;
 use crate::resp::Args;
 
-/// What the argument that names an effect's database begins with.
+/// The first byte of the argument that selects an effect's database, as in `@3`.
 pub const DATABASE_TAG: u8 = b'@';
 
 /// How many databases there can be.
 pub const MAX_DATABASES: u32 = 1 << 20;
 
-/// The database of an effect, and its request. An invalid tag stays in the request, where it is no command's name.
+/// Splits a logged command into its database number and its request. An invalid tag stays in the request, and so is an unknown command.
 #[inline]
 pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
     if let [DATABASE_TAG, digits @ ..] = effect.at(0)
@@ -24,8 +24,7 @@ pub fn split_effect(effect: Args<'_>) -> (u32, Args<'_>) {
     (0, effect)
 }
 
-/// The key that an effect is about: each is about one, but for those that are about whole databases or about the libraries of
-/// functions, which every shard has.
+/// The key that a logged command changes. `None` for commands on whole databases, and for `FUNCTION`, which applies to every shard.
 pub fn key_of_effect(request: Args<'_>) -> Option<&[u8]> {
     let (_, request) = split_effect(request);
     match request.at(0) {

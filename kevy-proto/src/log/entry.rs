@@ -1,4 +1,4 @@
-//! Entries: what one command, or one shard's part of a transaction, did.
+//! Log entries. An entry holds the writes of one command or of one shard's part of a transaction, or else metadata.
 
 mod notes;
 mod request_list;
@@ -32,14 +32,13 @@ const NOTE: u8 = 12;
 /// One entry of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry<'a> {
-    /// What a command did on this shard alone.
+    /// The writes of a command that involved only this shard.
     Effects(Requests<'a>),
-    /// What a transaction over several shards did on this one. It counts only if every participant's log has its part.
+    /// This shard's writes in a cross-shard transaction. They are replayed only if every participant's log contains its own part.
     Part(TransactionPart, Requests<'a>),
-    /// Transactions of a run that are not to be carried out although this log has their parts:
-    /// another participant's log lacked its part.
+    /// Transactions that must not be replayed although this log has their parts, because another participant's log lacked its part.
     Dropped {
-        /// The run they belong to.
+        /// The id of the process run that wrote the transactions.
         run: u64,
         /// The ids of the transactions.
         transactions: Vec<TransactionId>,
@@ -47,57 +46,56 @@ pub enum Entry<'a> {
     /// Rolls back the earlier entries of this log whose epoch is later than `above`. They may
     /// depend on a transaction that another shard lacks.
     Skipped {
-        /// The last epoch that counts.
+        /// The last epoch whose entries are kept.
         above: u64,
     },
-    /// Every shard has made durable what it decided about transactions of the runs before this one: they need no more proof.
+    /// Every shard has durably logged the outcome of all transactions from earlier process runs, so recovery need not check them again.
     EarlierRunsSettled,
-    /// The replication position at this point. Each later entry of effects, and each part, adds one
-    /// to its offset.
+    /// The replication position at this point of the log. Each later `Effects` or `Part` entry adds one to the offset.
     Position(Position),
-    /// In a snapshot for a replica: what the other shards had logged when it was begun or later, as replication counts it.
-    /// In a log: positions of other logs, without which the following entries do not count.
+    /// Replication offsets of other shards. In a snapshot for a replica, they were read at or after the start of the snapshot. In a log,
+    /// the following entries are valid only if the other shards' logs reach these offsets.
     Reached(Vec<(ShardId, u64)>),
-    /// The first entry of a snapshot: what the log before it told about transactions, by runs in their order.
+    /// The first entry of a snapshot: the transaction state of the log that it replaces, for each process run in order.
     SnapshotBegin(Vec<SurveyedRun>),
     /// The last entry of a snapshot.
     SnapshotEnd {
         /// How many keys it holds.
         keys: u64,
     },
-    /// A piece of entries that are too long for one frame.
+    /// One fragment of a run of entries that is too long for one frame.
     Piece(Piece<'a>),
 }
 
-/// A piece of entries that are too long for one frame. The pieces of consecutive frames of a file, joined, are entries, none of
-/// them a piece. They count only if the last is there: a crash may leave the first ones.
+/// One fragment of a run of entries that is too long for one frame. Concatenating the fragments of consecutive frames yields ordinary
+/// entries. They are valid only if the last fragment is present, since a crash may leave only the first ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
-    /// Counts from 0.
+    /// The index of this fragment, from 0.
     pub number: u64,
-    /// Whether no other follows.
+    /// Whether this is the last fragment.
     pub is_last: bool,
     /// Bytes of the entries.
     pub bytes: &'a [u8],
 }
 
-/// The transactions of one run in a log, for which other shards may still need proof.
+/// A summary of the cross-shard transactions that one process run wrote to a log. Other shards may need it to recover theirs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SurveyedRun {
-    /// The run.
+    /// The id of the process run.
     pub run: u64,
     /// For each coordinator: its transactions before this number are durable at all of their participants.
     pub settled_below: Vec<(ShardId, u64)>,
-    /// Parts that the log had, and their participants.
+    /// The transactions of which the log held a part, each with its participants.
     pub open: Vec<(TransactionId, Vec<ShardId>)>,
-    /// Transactions that are not to be carried out.
+    /// Transactions that must not be replayed.
     pub dropped: Vec<TransactionId>,
 }
 
 /// Identifies a transaction and its participants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionPart {
-    /// Its name within its run of the process.
+    /// The transaction's id, which is unique within one run of the process.
     pub id: TransactionId,
     /// Transactions of the same coordinator before this one are durable at all of their participants.
     pub settled_below: u64,
@@ -128,20 +126,20 @@ pub struct Entries<'a> {
     rest: &'a [u8],
 }
 
-/// Appends what a command did.
+/// Appends an [`Entry::Effects`] with the writes of one command.
 pub fn push_effects<'a>(out: &mut BytesMut, requests: impl ExactSizeIterator<Item = Args<'a>>) {
     out.extend_from_slice(&[EFFECTS]);
     push_requests(out, requests);
 }
 
-/// As [`push_effects`], of requests that are encoded already.
+/// Like [`push_effects`], for requests that are already encoded.
 pub fn push_encoded_effects(out: &mut BytesMut, requests: &Requests<'_>) {
     out.extend_from_slice(&[EFFECTS]);
     push_number(out, requests.count);
     out.extend_from_slice(requests.bytes);
 }
 
-/// As [`push_encoded_effects`], of those requests that `selects` chooses; they may be none.
+/// Like [`push_encoded_effects`], but keeps only the requests for which `selects` is true. The entry may be empty.
 pub fn push_selected_effects(
     out: &mut BytesMut,
     requests: &Requests<'_>,
@@ -159,7 +157,7 @@ pub fn push_selected_effects(
     out.extend_from_slice(&selected);
 }
 
-/// Appends what a transaction did here.
+/// Appends an [`Entry::Part`] with this shard's writes in a cross-shard transaction.
 pub fn push_part<'a>(
     out: &mut BytesMut,
     part: &TransactionPart,
@@ -169,7 +167,7 @@ pub fn push_part<'a>(
     push_requests(out, requests);
 }
 
-/// As [`push_part`], of requests that are encoded already.
+/// Like [`push_part`], for requests that are already encoded.
 pub fn push_encoded_part(out: &mut BytesMut, part: &TransactionPart, requests: &Requests<'_>) {
     push_part_head(out, part);
     push_number(out, requests.count);
@@ -188,7 +186,7 @@ fn push_part_head(out: &mut BytesMut, part: &TransactionPart) {
     push_shards(out, &part.participants);
 }
 
-/// Appends which transactions of `run` are not to be carried out.
+/// Appends an [`Entry::Dropped`], which lists the transactions of `run` that must not be replayed.
 pub fn push_dropped(out: &mut BytesMut, run: u64, transactions: &[TransactionId]) {
     out.extend_from_slice(&[DROPPED]);
     push_number(out, run);
@@ -202,7 +200,7 @@ pub fn push_skipped(out: &mut BytesMut, above: u64) {
     push_number(out, above);
 }
 
-/// Appends that earlier runs are settled.
+/// Appends an [`Entry::EarlierRunsSettled`] marker.
 pub fn push_earlier_runs_settled(out: &mut BytesMut) {
     out.extend_from_slice(&[EARLIER_RUNS_SETTLED]);
 }
@@ -216,7 +214,7 @@ pub fn push_position(out: &mut BytesMut, position: &Position) {
     out.extend_from_slice(history.as_bytes());
 }
 
-/// Appends how far other shards have come, as replication counts it.
+/// Appends an [`Entry::Reached`] with the replication offsets of other shards.
 pub fn push_reached(out: &mut BytesMut, shards: &[(ShardId, u64)]) {
     out.extend_from_slice(&[REACHED]);
     push_number(out, shards.len() as u64);
@@ -253,7 +251,7 @@ pub fn push_snapshot_end(out: &mut BytesMut, keys: u64) {
     push_number(out, keys);
 }
 
-/// Appends a piece of entries.
+/// Appends one fragment of a run of entries that is too long for one frame.
 pub fn push_piece(out: &mut BytesMut, piece: &Piece<'_>) {
     out.extend_from_slice(&[PIECE]);
     push_number(out, piece.number);
@@ -525,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_says_of_transactions_round_trips() {
+    fn snapshot_and_recovery_metadata_entries_round_trip() {
         let runs = vec![
             SurveyedRun {
                 run: 9,
@@ -559,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_round_trip() {
+    fn fragments_of_oversized_entries_round_trip() {
         let pieces = [
             Piece {
                 number: 0,
@@ -582,7 +580,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_that_cannot_be_true_are_refused_before_anything_is_allocated() {
+    fn a_count_larger_than_the_input_is_rejected_before_allocating() {
         let mut out = BytesMut::new();
         out.extend_from_slice(&[DROPPED, 1]);
         push_number(&mut out, u64::MAX);

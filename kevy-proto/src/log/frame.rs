@@ -1,10 +1,10 @@
-//! Frames: what one write appends to the log, whole or not at all.
+//! Log frames. A frame is the checksummed unit that one write appends, and is replayed entirely or not at all.
 
 use super::segment::{u32_at, u64_at};
 
 /// Length of a frame without its entries.
 pub const FRAME_HEADER_BYTES: usize = 32;
-/// Where the part begins that the checksum covers.
+/// The offset in the header at which the checksummed bytes begin.
 const CHECKED_FROM: usize = 4;
 
 /// A frame that was read back.
@@ -12,9 +12,9 @@ const CHECKED_FROM: usize = 4;
 pub struct Frame<'a> {
     /// Where in the log the frame begins.
     pub position: u64,
-    /// Up to where the log was durable when this was written.
+    /// The position up to which the log was durable when this frame was written.
     pub synced: u64,
-    /// When its entries were made, as shards count time together: see [`TransactionPart::epoch`](super::TransactionPart).
+    /// The logical time of the frame's entries, shared by all shards: see [`TransactionPart::epoch`](super::TransactionPart).
     pub epoch: u64,
     /// Its entries, encoded.
     pub entries: &'a [u8],
@@ -33,7 +33,7 @@ pub enum FrameFault {
     /// The bytes end before the frame does.
     #[error("the file ends within a frame")]
     Short,
-    /// The frame says that it belongs elsewhere, or it has no entries.
+    /// The position in the header differs from the frame's actual position, or the frame is empty.
     #[error("no frame starts at this offset")]
     Misplaced,
     /// The checksum is wrong.
@@ -41,24 +41,23 @@ pub enum FrameFault {
     Checksum,
 }
 
-/// What a fault in a log means.
+/// Whether an invalid frame is the result of a crash or of corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// From here on nothing was durable: a crash left it, and it is to be cut.
+    /// Nothing from here on was synced. A crash left these bytes, and the log should be truncated.
     TornTail,
-    /// The faulty bytes were durable once: a frame at this position (of the log) was written after
-    /// it had been synced.
+    /// The invalid bytes are corrupt: a later frame records that they had been synced.
     Damaged {
         /// Where that later frame begins.
         witness: u64,
     },
 }
 
-/// The header of the frame at `position` of the log whose entries are `entries`; they follow it. `synced`: up to where the
-/// log is known to be durable. `epoch`: when the entries were made.
+/// Builds the header to write before `entries` at `position` of the log. `synced` is the position up to which the log is known to be
+/// durable, and `epoch` is the logical time of the entries.
 ///
 /// # Panics
-/// If the entries are longer than 4 GiB, which nobody may write: better no log than a wrong one.
+/// If the entries are longer than 4 GiB. The length field would overflow and corrupt the log.
 pub fn encode_frame(
     position: u64,
     synced: u64,
@@ -108,10 +107,10 @@ pub fn decode_frame(bytes: &[u8], position: u64) -> Result<Frame<'_>, FrameFault
     })
 }
 
-/// Decides what a fault at `position` means; `bytes` are all that the segment holds from there on.
+/// Classifies an invalid frame at `position` as a torn tail or as corruption. `bytes` is the rest of the segment from that position.
 ///
-/// A crash may leave any mixture of old and new bytes where writes were not durable yet, also whole frames behind torn
-/// ones. Only a frame that says that the log was durable beyond the fault proves that it was.
+/// A crash may leave any mixture of old and new bytes in the unsynced range, including intact frames after torn ones. Corruption is proven
+/// only by a later frame whose `synced` lies beyond the invalid frame's position.
 pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
     // A frame records its own position, so arbitrary bytes are very unlikely to pass for one.
     let starts = 1..bytes.len().saturating_sub(FRAME_HEADER_BYTES);
@@ -124,10 +123,10 @@ pub fn judge_fault(bytes: &[u8], position: u64) -> Verdict {
     witness.map_or(Verdict::TornTail, |witness| Verdict::Damaged { witness })
 }
 
-/// Verifies consecutive frames that come in pieces of any size, without keeping them.
+/// Verifies consecutive frames from chunks of any size, without buffering them.
 #[derive(Debug)]
 pub struct FrameCheck {
-    /// Where in the log the present frame begins, and how many of its bytes have come.
+    /// The log position of the current frame. `taken` counts the bytes of it that were consumed.
     position: u64,
     taken: u64,
     header: [u8; FRAME_HEADER_BYTES],
@@ -150,10 +149,10 @@ impl FrameCheck {
         self.position
     }
 
-    /// Takes the next bytes.
+    /// Verifies the next chunk of the log.
     ///
     /// # Errors
-    /// What is wrong with the frame at [`FrameCheck::position`].
+    /// If the frame at [`FrameCheck::position`] is invalid.
     pub fn push(&mut self, mut bytes: &[u8]) -> Result<(), FrameFault> {
         while !bytes.is_empty() {
             let taken = usize::try_from(self.taken).unwrap_or(usize::MAX);
@@ -184,10 +183,10 @@ impl FrameCheck {
         Ok(())
     }
 
-    /// There are no more bytes.
+    /// Finishes the check at the end of the input.
     ///
     /// # Errors
-    /// If they end within a frame.
+    /// If the input ends within a frame.
     pub fn end(&self) -> Result<(), FrameFault> {
         if self.taken == 0 {
             Ok(())
@@ -229,7 +228,7 @@ mod tests {
         }
     }
 
-    /// Three frames from position 100 on; the last two know that the first is durable.
+    /// Builds three frames starting at position 100. The last two record that the first was synced.
     fn log() -> Vec<u8> {
         let mut log = Vec::new();
         for (entries, synced) in [(&b"first"[..], 0), (b"second one", 137), (b"third", 137)] {
@@ -257,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_only_read_where_it_belongs_and_as_a_whole() {
+    fn a_misplaced_or_truncated_frame_is_rejected() {
         let log = log();
         assert_eq!(decode_frame(&log, 101), Err(FrameFault::Misplaced));
         for length in 0..37 {
@@ -278,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_to_what_was_durable_is_told_from_a_torn_tail() {
+    fn corruption_of_synced_bytes_is_distinguished_from_a_torn_tail() {
         let log = log();
         let second = 37;
         for bit in 0..second * 8 {

@@ -1,4 +1,4 @@
-//! All frames of a segment, and how it ends.
+//! Iterates over the frames of a log segment, and reports whether the segment ends cleanly.
 
 use super::frame::{Frame, FrameFault, Verdict, decode_frame, judge_fault};
 use super::segment::{SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
@@ -7,7 +7,7 @@ use super::segment::{SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
 #[derive(Clone, Debug)]
 pub struct Frames<'a> {
     header: SegmentHeader,
-    /// What follows the header.
+    /// The bytes after the header.
     bytes: &'a [u8],
     /// How much of it was read.
     at: usize,
@@ -20,7 +20,7 @@ pub enum SegmentEnd {
     Whole,
     /// The segment ends with bytes that are not a valid frame.
     Fault {
-        /// Up to which byte of the file everything is right.
+        /// The file offset of the first invalid frame.
         offset: u64,
         /// What is wrong there.
         fault: FrameFault,
@@ -30,7 +30,7 @@ pub enum SegmentEnd {
 }
 
 impl<'a> Frames<'a> {
-    /// The frames in `file`, all of a segment's bytes.
+    /// Starts reading `file`, which holds an entire segment.
     ///
     /// # Errors
     /// If it does not begin with a segment's header.
@@ -54,7 +54,7 @@ impl<'a> Frames<'a> {
         self.header.position + self.at as u64
     }
 
-    /// How the segment ends. To be asked when all frames were read.
+    /// Reports whether the segment ends cleanly. Call this after all frames were read.
     pub fn end(&self) -> SegmentEnd {
         let rest = self.rest();
         if rest.is_empty() {

@@ -17,7 +17,7 @@ pub fn is_label(effect: Args<'_>) -> bool {
     split_effect(effect).1.at(0) == LABEL
 }
 
-/// An encoded entry without its labels, if it has any.
+/// Re-encodes a log entry without its `EVENT` labels. Returns `None` if it has no labels.
 pub fn without_labels(entry: &[u8]) -> Option<BytesMut> {
     let entry = Entries::of(entry).next()?.ok()?;
     let (Entry::Effects(requests) | Entry::Part(_, requests)) = &entry else {

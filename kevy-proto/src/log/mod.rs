@@ -1,7 +1,7 @@
-//! The write log as bytes: what a shard appends to its files, and what is read back after a crash.
+//! The file format of the write log, which is replayed after a restart or a crash.
 //!
-//! A shard's log is one sequence of bytes, counted by *positions* from its beginning for ever, and kept in *segments*
-//! (files). A segment is a [`SegmentHeader`] and then *frames*, one for each write to the file:
+//! A shard's log is one sequence of bytes, stored in files called *segments*. A *position* is a byte offset from the log's very beginning,
+//! and is never reset. A segment is a [`SegmentHeader`] followed by *frames*, one for each write to the file:
 //!
 //! ```text
 //! segment   | header, 64 bytes | frame | frame | ...
@@ -10,17 +10,16 @@
 //! request   | number of arguments | for each: its length, its bytes |
 //! ```
 //!
-//! Numbers in headers are little-endian; those within entries are LEB128. A checksum covers all of the frame behind it.
-//! An entry is what one command, or one shard's part of a transaction, did: its effects as canonical requests. A frame
-//! counts as a whole or not at all, so that a write that was torn by a crash cannot be read half. Entries that are too long
-//! for one frame stand in several, in pieces of which the last makes them count.
+//! Numbers in headers are little-endian; those within entries are LEB128. A checksum covers the rest of its frame. An entry holds the
+//! effects of one command, or of one shard's part of a transaction, as canonical requests. A frame is replayed entirely or not at all, so
+//! a write torn by a crash is never half applied. Entries that are too long for one frame are split over several, and are valid only if
+//! the last fragment is present.
 //!
-//! A *snapshot* is such a file, too: entries that rebuild every key as it was at one position of the log, between one that
-//! says what the log before told about transactions and one that says how many keys there are.
+//! A *snapshot* has the same format. Its entries rebuild every key as of one position of the log. Its first entry summarizes the
+//! transactions of the preceding log, and its last entry holds the number of keys.
 //!
-//! Each frame says up to where the log was durable when it was written (`synced`). That is what tells a torn tail, which a
-//! crash may leave and which is cut, from damage to bytes that were durable once, which a person must look at: see
-//! [`judge_fault`].
+//! Each frame records the position up to which the log was durable when it was written (`synced`). This distinguishes a tail torn by a
+//! crash, which is truncated, from corruption of synced bytes, which needs an operator: see [`judge_fault`].
 
 mod derived;
 mod effect;

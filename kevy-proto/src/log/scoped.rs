@@ -1,6 +1,6 @@
 //! A scoped effect flushes or swaps only the keys under some prefixes: `SCOPED +bill: - SWAPDB 0 1`.
 //!
-//! Each *rule* is a sign and a prefix. A key is left alone if the rule with its longest prefix has a `-`.
+//! Each *rule* is a sign and a prefix. A key is left unchanged if the rule with the longest matching prefix has a `-`.
 
 use super::split_effect;
 use crate::resp::Args;
@@ -19,7 +19,7 @@ pub struct Scoped<'a> {
 }
 
 impl<'a> Scoped<'a> {
-    /// `None` for any other effect.
+    /// Parses a `SCOPED` effect. Returns `None` for any other effect.
     #[inline]
     pub fn parse(effect: Args<'a>) -> Option<Self> {
         let (_, effect) = split_effect(effect);
@@ -30,18 +30,18 @@ impl<'a> Scoped<'a> {
         Some(Self { words, rule_count })
     }
 
-    /// The word of one rule.
+    /// Encodes one rule as an argument: `-prefix` excludes the prefix's keys, and `+prefix` includes them.
     pub fn rule(prefix: &[u8], is_spared: bool) -> impl Iterator<Item = u8> {
         core::iter::once(if is_spared { b'-' } else { b'+' }).chain(prefix.iter().copied())
     }
 
-    /// Each prefix, with whether its keys are left alone.
+    /// Yields each rule's prefix, and whether its keys are excluded.
     pub fn rules(self) -> impl Iterator<Item = (&'a [u8], bool)> {
         let words = (0..self.rule_count).map(move |at| self.words.at(at));
         words.map(|word| (&word[1..], word[0] == b'-'))
     }
 
-    /// What is done to the selected keys.
+    /// The command to apply to the selected keys, such as `FLUSHDB`.
     pub fn request(self) -> Args<'a> {
         self.words.skip(self.rule_count)
     }

@@ -1,4 +1,4 @@
-//! The first bytes of a segment: whose it is, and where in the log it begins.
+//! The segment header, which names the segment's shard and its starting position in the log.
 
 use super::checksum;
 use crate::ids::ShardId;
@@ -10,15 +10,15 @@ const LOG_MAGIC: [u8; 8] = *b"KEVYLOG\n";
 const SNAPSHOT_MAGIC: [u8; 8] = *b"KEVYSNP\n";
 /// The version of the format that is written, and the newest that is read.
 const FORMAT: u32 = 6;
-/// How many bytes of the header the checksum covers; it stands behind them.
+/// The number of header bytes that the checksum covers. The checksum follows them.
 const CHECKED_BYTES: usize = 44;
 
-/// What a file of frames is.
+/// Whether the file is a log segment or a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// A segment of a log.
     Log,
-    /// A snapshot: the state at `position` of the log; its own frames count from there, too, and were all synced together.
+    /// A snapshot of the data at `position` of the log. Its own frame positions also start there, and all its frames are synced together.
     Snapshot,
 }
 
@@ -30,27 +30,27 @@ pub enum FileKind {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// What the file is.
+    /// Whether the file is a log segment or a snapshot.
     pub kind: FileKind,
-    /// Whose log it is.
+    /// The shard that owns the log.
     pub shard: ShardId,
-    /// How many shards the process had: keys are placed by it.
+    /// The shard count of the process that wrote the file, which determines each key's shard.
     pub shards: u16,
-    /// Counts the segments of the shard's log, and its snapshots.
+    /// The file's sequence number among the shard's log segments and snapshots.
     pub segment: u64,
-    /// The position in the log of the first byte behind this header.
+    /// The log position of the first byte after this header.
     pub position: u64,
-    /// Which run of the process wrote it: transactions of different runs are told apart by it.
+    /// The id of the process run that wrote the file. It distinguishes the transactions of different runs.
     pub run: u64,
 }
 
 /// Why bytes are not a valid segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentFault {
-    /// There are fewer bytes than a header has: a crash while the segment was begun.
+    /// The file is shorter than a header, as after a crash while the segment was being created.
     #[error("it ends within its header")]
     Short,
-    /// The bytes do not begin as a segment does.
+    /// The magic number is wrong.
     #[error("it is neither a log segment nor a snapshot of kevy")]
     NoSegment,
     /// The file was written by a newer version.
@@ -118,7 +118,7 @@ pub(super) fn u32_at(bytes: &[u8], start: usize) -> u32 {
     number.map_or(0, |number| u32::from_le_bytes(*number))
 }
 
-/// As [`u32_at`], of eight bytes.
+/// Like [`u32_at`], for a `u64`.
 pub(super) fn u64_at(bytes: &[u8], start: usize) -> u64 {
     let number = bytes.get(start..).and_then(|rest| rest.first_chunk());
     number.map_or(0, |number| u64::from_le_bytes(*number))
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_that_matters_is_noticed() {
+    fn any_bit_flip_in_the_checksummed_header_is_detected() {
         for bit in 0..(CHECKED_BYTES + 4) * 8 {
             let mut bytes = HEADER.encode();
             bytes[bit / 8] ^= 1 << (bit % 8);

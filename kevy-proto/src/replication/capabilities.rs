@@ -1,4 +1,4 @@
-//! What a replica asks for beyond the stream: the pair `CAPA name,name` of its handshake.
+//! The optional features that a replica requests with `CAPA name,name` in its handshake.
 
 use crate::election::NodeId;
 use crate::group::Addressee;
@@ -11,14 +11,13 @@ use alloc::vec::Vec;
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Capabilities {
-    /// `publish`: what the primary's clients publish.
+    /// `publish`: the replica wants the pub/sub messages that are published on the primary.
     pub publications: bool,
-    /// `members`: the replica is no member of a cluster that elects, and wants to hear of the
-    /// members.
+    /// `members`: the replica does not take part in elections, and wants the list of the members that do.
     pub members: bool,
     /// `databases`: the replica applies effects in other databases than 0.
     pub databases: bool,
-    /// `cuts`: the replica follows all streams, and applies them from cut to cut.
+    /// `cuts`: the replica follows the streams of all shards, and applies them from one consistent cut to the next.
     pub cuts: bool,
     /// `labels`: the replica publishes keyspace events, and wants the [labels](crate::log::LABEL)
     /// that name them.
@@ -28,9 +27,9 @@ pub struct Capabilities {
     pub derive: bool,
     /// `blocks`: the replica reads compressed blocks in a snapshot.
     pub blocks: bool,
-    /// `group`: the replica is no member, and wants to be told whom it follows.
+    /// `group`: the replica is not a group member, and wants to learn its primary's group identity.
     pub group: bool,
-    /// The pair `MEMBER`: its name among the members of a cluster that elects.
+    /// The handshake option `MEMBER`: the replica's name, if it takes part in elections.
     pub member: Option<NodeId>,
     /// The handshake option `TO`: the server that the replica expects. Any other must refuse it.
     pub addressee: Option<Addressee>,
@@ -96,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_names_and_other_pairs_are_skipped() {
+    fn unknown_capabilities_and_other_handshake_options_are_ignored() {
         assert!(of("REPLICATE FROM 0 ID r capa later,publish").publications);
         for line in ["REPLICATE FROM 0 ID CAPA publish x", "REPLICATE CAPA"] {
             assert_eq!(of(line), Capabilities::default());

@@ -3,7 +3,8 @@
 use super::push::{CUT, ORDERED, push_frame};
 use bytes::{BufMut, BytesMut};
 
-/// The cuts with these numbers lie at one point of a stream. Numbers grow within a branch, and are the same in all streams.
+/// A range of consistent cuts that all fall at the same offset of one shard's stream. Cut numbers increase
+/// within a branch of the history, and are the same in all streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CutRange {
@@ -16,7 +17,7 @@ pub struct CutRange {
 }
 
 impl CutRange {
-    /// One cut, behind the entry at `offset`.
+    /// A range of one cut, directly after the entry at `offset`.
     pub fn new(number: u64, offset: u64) -> Self {
         Self {
             first: number,
@@ -34,7 +35,7 @@ impl CutRange {
         })
     }
 
-    /// Appends it as a push.
+    /// Appends the range as a push message of the replication stream.
     pub fn encode(self, out: &mut BytesMut) {
         let numbers = [self.first, self.last, self.offset];
         push_frame(out, CUT, size_of_val(&numbers), |out| {
@@ -45,7 +46,7 @@ impl CutRange {
     }
 }
 
-/// Appends the push by which a primary says that this connection carries cuts.
+/// Appends the push message that tells the replica to expect cut markers on this connection.
 pub fn push_ordered(out: &mut BytesMut) {
     push_frame(out, ORDERED, 1, |out| out.put_u8(b'1'));
 }
@@ -62,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts_are_read_back_unless_their_numbers_descend() {
+    fn a_cut_range_round_trips_unless_last_is_below_first() {
         let mut out = BytesMut::new();
         push_ordered(&mut out);
         assert_eq!(parse(out.split()), Some(Push::Ordered));

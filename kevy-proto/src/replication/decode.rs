@@ -1,5 +1,4 @@
-//! Decodes what a primary sends. The input may arrive in pieces of any size, and nothing is
-//! allocated for lengths that are only announced.
+//! Decodes the replication stream. Input may arrive in chunks of any size, and a declared length alone never causes an allocation.
 
 use super::handshake::Answer;
 use super::{
@@ -10,11 +9,11 @@ use crate::number::parse_digits;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// The most elements that an entry's array may have; what stands between the epoch and the bytes is for later versions.
+/// The maximum length of an entry's RESP array. Elements between the epoch and the payload are reserved for later versions.
 const MAX_ENTRY_ELEMENTS: u64 = 16;
-/// The most words of a line that are looked at.
+/// The maximum number of words parsed from a status line.
 const MAX_WORDS: usize = 64;
-/// The longest name of a kind of push.
+/// The maximum length of a push message's kind name.
 const MAX_KIND_BYTES: usize = 64;
 
 /// Limits on announced lengths, which are checked before the bytes arrive.
@@ -38,7 +37,7 @@ impl Default for StreamLimits {
 /// Why the bytes from a primary are invalid. The connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamFault {
-    /// A line does not end.
+    /// A line exceeds the maximum length.
     #[error("a line of the stream is too long")]
     LineTooLong,
     /// The message has an unknown first byte, or an array has the wrong shape.
@@ -50,12 +49,12 @@ pub enum StreamFault {
     /// An offset is negative.
     #[error("an offset in the stream is negative")]
     NegativeOffset,
-    /// The bytes of an entry or a chunk are longer than allowed, or something else than the end of the line follows them.
+    /// The payload of an entry or a chunk is empty, too long, or not followed by CRLF.
     #[error("a bulk string in the stream is too long, empty or not terminated")]
     Payload,
 }
 
-/// Reads the message at the start of `buffer`, and how long it is; `None` if it is incomplete.
+/// Decodes the message at the start of `buffer`. Returns it with its length, or `None` if it is incomplete.
 ///
 /// # Errors
 /// If the bytes are malformed, whatever follows them.
@@ -85,10 +84,10 @@ pub fn decode_message(
     Ok(message.map(|message| (message, reader.at)))
 }
 
-/// Where the kind and the payload of a push stand.
+/// The byte ranges of a push message's kind and payload.
 type PushParts = [Range<usize>; 2];
 
-/// As [`decode_message`], for a message that begins with [`PUSH_PREFIX`]: where its kind and its payload stand, for
+/// Like [`decode_message`], for a message that begins with [`PUSH_PREFIX`]. Returns the byte ranges of its kind and its payload, for
 /// [`Push::parse`](super::Push::parse).
 ///
 /// # Errors
@@ -116,7 +115,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// The next line without its end.
+    /// Reads the next line, without its CRLF.
     fn line(&mut self) -> Result<Option<&'a [u8]>, StreamFault> {
         let rest = self.buffer.get(self.at..).unwrap_or_default();
         let window = &rest[..rest.len().min(MAX_LINE_BYTES + LINE_END.len())];
@@ -132,7 +131,7 @@ impl<'a> Reader<'a> {
         Ok(Some(line))
     }
 
-    /// An array: offset, epoch, what later versions add, and bytes.
+    /// Reads an entry, which is an array of the offset, the epoch, any integers that later versions add, and the payload.
     fn entry(&mut self, limits: &StreamLimits) -> Result<Option<EntryFrame>, StreamFault> {
         let Some(count) = self.prefixed(b'*')? else {
             return Ok(None);
@@ -225,7 +224,7 @@ fn status(line: &[u8]) -> Result<StreamMessage, StreamFault> {
     }
 }
 
-/// An old heartbeat says only the offset, or nothing.
+/// Parses the arguments of `+PING`. Older primaries send only the offset, or nothing.
 fn ping(words: &[&[u8]]) -> Result<StreamMessage, StreamFault> {
     let (epoch, next_offset) = match words {
         [] => (None, None),
@@ -328,7 +327,7 @@ mod tests {
         assert_eq!(decode(&endless), Err(StreamFault::LineTooLong));
     }
 
-    /// Something that a primary may send, as bytes and as it must be read.
+    /// Generates an encoded stream message, paired with the result of decoding and re-encoding it.
     fn messages() -> impl Strategy<Value = (BytesMut, Vec<u8>)> {
         let number = 0..=(i64::MAX as u64);
         let bytes = prop::collection::vec(any::<u8>(), 1..300);

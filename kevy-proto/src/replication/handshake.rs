@@ -16,7 +16,7 @@ pub const MAX_REPLICA_ID_BYTES: usize = 64;
 /// The longest text of an error that is kept.
 const MAX_TEXT_BYTES: usize = 512;
 
-/// What a replica asks for.
+/// The `REPLICATE` request with which a replica opens a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handshake {
     /// The last entry the replica has applied; 0 says that its key space is empty.
@@ -31,39 +31,39 @@ pub struct Handshake {
     pub shards: Option<u16>,
     /// The shard that this connection is for.
     pub shard: Option<u16>,
-    /// Its own state is to be replaced, whatever `from` says: it is of no known history.
+    /// The replica requests a full sync regardless of `from`, because the history of its data is unknown.
     pub full: bool,
     /// The replica's client port.
     pub port: Option<u16>,
-    /// The sender has won this epoch, and asks a voter for the entries that it lacks.
+    /// The sender has won the election of this epoch, and asks a voter for the entries that it lacks.
     pub catch_up: Option<Epoch>,
     /// Which version of the protocol the replica speaks.
     pub version: u32,
 }
 
-/// Something that a replica says.
+/// A request from a replica to its primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRequest {
     /// The handshake, which is the first request.
     Replicate(Handshake),
-    /// What the replica has applied.
+    /// `REPLCONF ACK`, which reports the replica's progress.
     Ack {
-        /// The last entry.
+        /// The offset of the last applied entry.
         offset: u64,
-        /// The last entry that is durable there, if it says so.
+        /// The offset of the last entry that is durable on the replica, if reported.
         durable: Option<u64>,
     },
-    /// Something of a newer version that needs no answer.
+    /// An empty request or an unknown `REPLCONF` option. It gets no reply.
     Ignored,
 }
 
 /// Why a replica's request is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestFault {
-    /// No command of this port.
+    /// The replication port does not accept this command.
     #[error("this port is for replicas: REPLICATE FROM <offset> ID <name>")]
     Command,
-    /// The request has fewer words than it must have, or a pair lacks its second half.
+    /// A required argument is missing, or an option has no value.
     #[error("REPLICATE needs FROM <offset> ID <name>, then name-value pairs")]
     Shape,
     /// A value is no number, or out of range.
@@ -74,7 +74,7 @@ pub enum RequestFault {
     Id,
 }
 
-/// What comes with an answer to a handshake.
+/// The parameters that a primary sends when it accepts a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
     /// The epoch the primary writes in.
@@ -83,7 +83,7 @@ pub struct Terms {
     pub offset: u64,
     /// How many shards the primary has, if it says so.
     pub shards: Option<u16>,
-    /// The branches that led to its state, if it says so.
+    /// The primary's replication history, if reported.
     pub history: Option<History>,
     /// The port of its clients, if it says so.
     pub port: Option<u16>,
@@ -101,7 +101,7 @@ pub enum Answer {
 }
 
 impl Handshake {
-    /// Asks to continue at `from`, with nothing but a name.
+    /// Creates a handshake that resumes at offset `from`, with no optional fields.
     pub fn new(id: &str, from: u64) -> Self {
         Self {
             from,
@@ -122,7 +122,7 @@ impl Handshake {
         self.encode_with(Capabilities::default(), out);
     }
 
-    /// Appends the request of a replica that wants more than the stream.
+    /// Appends the request, including the optional `capabilities`.
     pub fn encode_with(&self, capabilities: Capabilities, out: &mut BytesMut) {
         let mut words = alloc::vec![
             String::from("REPLICATE"),
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_handshake_is_understood() {
+    fn a_handshake_needs_only_from_and_id() {
         let expected = Handshake {
             version: 1,
             ..Handshake::new("r1", 7)
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_stays_one_line() {
+    fn a_refusal_is_truncated_at_its_first_line_break() {
         let mut out = BytesMut::new();
         Answer::Refused("ERR no\r\n+ACK 1 1".into()).encode(&mut out);
         assert_eq!(&out[..], b"-ERR no\r\n");

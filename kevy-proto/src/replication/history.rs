@@ -1,21 +1,21 @@
 //! Replication histories, which tell whether two offsets count the same sequence of writes.
 //!
-//! Whoever begins to write, after an election or merely after a start, draws a random [`HistoryId`] and says at which offset it
-//! took over: a *branch*. The branches that lead to a state are its history. Two states with the same branch and offset are
-//! the same; a state whose offset lies beyond the point where its branch was left by the history of another has *forked* from
-//! it. What cannot be shown to be common counts as different.
+//! Each time a primary starts writing, after an election or a restart, it begins a *branch*: a random [`HistoryId`] and the offset at
+//! which it took over. A data set's history is the list of branches that led to it. Two data sets with the same branch and offset are
+//! identical. A data set has *forked* from a history if its offset lies beyond the point at which that history left its branch. Histories
+//! that cannot be proven to match are treated as different.
 
 use super::Epoch;
 use crate::number::parse_digits;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// How many branches a history remembers. States of older ones are taken for unknown.
+/// The maximum number of branches that a history remembers. A position on an older branch is treated as unknown.
 pub const MAX_BRANCHES: usize = 32;
-/// The high 32 bits of the name of a branch that was begun on a group's data, outside of that group.
+/// The high 32 bits of a branch id, if the branch was written on a group's data by a server running outside that group.
 const OUTSIDE_MARK: u128 = 0x534f_4c4f;
 
-/// The random name of a branch; the same for all shards of the process that began it.
+/// The random id of a branch, like Redis's replication id. All shards of the process that began the branch share it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HistoryId(pub u128);
 
@@ -93,8 +93,8 @@ impl History {
         });
     }
 
-    /// The id and the epoch of the next branch of a writer that no group has elected. Epochs cannot decrease, so on a
-    /// group's data the id marks these writes as outside the group.
+    /// Chooses the id and the epoch of a new branch for a primary that was not elected. If the data comes from a group, the epoch is kept,
+    /// because epochs cannot decrease, and the id is marked as written outside the group.
     #[doc(hidden)]
     pub fn next_unelected(&self, random: u128) -> (HistoryId, Epoch) {
         match self.tip().map_or(Epoch(0), |tip| tip.epoch) {
@@ -118,7 +118,7 @@ impl History {
         &self.branches
     }
 
-    /// The branch that the state at `offset` is of: the newest that had begun.
+    /// The newest branch that starts at or before `offset`.
     pub fn branch_at(&self, offset: u64) -> Option<&Branch> {
         self.branches.iter().rev().find(|b| b.start <= offset)
     }
@@ -128,9 +128,9 @@ impl History {
         self.branches.iter().rev().find(|b| b.start < offset)
     }
 
-    /// How a state that says of itself `id`, `epoch`, `offset` relates to this history, which has reached `last`.
+    /// Compares a replica's position (`id`, `epoch`, `offset`) with this history, which ends at offset `last`.
     ///
-    /// Offset 0 is the empty key space, which needs no name. Everything else must name its branch.
+    /// Offset 0 is the empty keyspace, and needs no branch id. Any other offset does.
     pub fn judge(
         &self,
         id: Option<HistoryId>,
@@ -235,7 +235,7 @@ impl fmt::Display for History {
 }
 
 impl Position {
-    /// The empty key space, which every history that began with one continues.
+    /// The position of an empty keyspace. A replica there can resume any history that starts at offset 0.
     pub const fn empty() -> Self {
         Self {
             history: History::unknown(),
@@ -243,7 +243,8 @@ impl Position {
         }
     }
 
-    /// The position of a state that no primary had. Unlike [`Position::empty`] no history continues it, even if there are no keys.
+    /// The position of data whose origin is unknown. Unlike [`Position::empty`], it always requires a full
+    /// sync, even if there are no keys.
     pub const fn doubtful() -> Self {
         Self {
             history: History::unknown(),
@@ -251,7 +252,7 @@ impl Position {
         }
     }
 
-    /// Forgets the last runs outside of the group that wrote nothing.
+    /// Drops trailing branches that were started outside the group and contain no writes.
     #[doc(hidden)]
     pub fn forget_idle_runs(&mut self) {
         self.history
@@ -259,7 +260,7 @@ impl Position {
             .retain(|branch| branch.start < self.offset || !branch.id.is_outside_group());
     }
 
-    /// Whether it is [`Position::doubtful`], with or without entries behind it.
+    /// Whether this is [`Position::doubtful`], possibly advanced by later entries.
     pub fn is_doubtful(&self) -> bool {
         self.history.is_unknown() && self.offset > 0
     }
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_cannot_be_matched_has_unknown_continuity() {
+    fn a_position_that_matches_no_branch_has_unknown_continuity() {
         let history = history();
         let nobody = Some(HistoryId(0xd));
         assert_eq!(history.judge(None, None, 50, 170), Continuity::Unknown);

@@ -27,7 +27,7 @@ const TITLE_WITH_GROUP: &str = "kevy upstream 2";
 /// The content of [`UPSTREAM_FILE`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownMembers {
-    /// The upstream that the replica was given.
+    /// The primary address that the replica was configured with.
     pub upstream: Address,
     /// The members of its cluster; none if it is in no cluster.
     pub members: Vec<Address>,
@@ -70,7 +70,7 @@ impl KnownMembers {
         (members.len() <= MAX_ADDRESSES).then_some((Self { upstream, members }, group))
     }
 
-    /// The members, if `upstream` belongs to the same cluster as far as the file tells.
+    /// Returns the stored members if `upstream` is the stored upstream or one of them, and an empty list otherwise.
     pub fn members_for(self, upstream: &Address) -> Vec<Address> {
         let is_same = self.upstream == *upstream || self.members.contains(upstream);
         if is_same { self.members } else { Vec::new() }

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::fmt::{self, Write};
 
-/// The most members that are read; a table has fewer.
+/// The maximum number of member addresses to parse. No valid group is this large.
 pub const MAX_ADDRESSES: usize = 32;
 /// Asks the replication port of a member's shard 0 for a `members` push. Other nodes do not answer.
 pub const MEMBERS_REQUEST: &[u8] = b"*2\r\n$8\r\nREPLCONF\r\n$7\r\nMEMBERS\r\n";
@@ -32,7 +32,7 @@ pub struct Address {
     pub port: u16,
 }
 
-/// What a member of a cluster that elects tells replicas outside of it.
+/// The list of members and the current primary, which a group member sends to replicas outside the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Members {
@@ -44,7 +44,7 @@ pub struct Members {
     pub primary: Option<Address>,
     /// The members whose ports the member knows, itself included.
     pub addresses: Vec<Address>,
-    /// Its group and name, once the group has an id.
+    /// The sender's group id and member name, once the group has an id.
     pub speaker: Option<Addressee>,
 }
 
@@ -99,7 +99,7 @@ impl Members {
         });
     }
 
-    /// Parses the payload. An invalid address is left out: it must not cost a replica its stream.
+    /// Parses the payload. Invalid addresses are skipped, so that they do not break the replica's connection.
     pub(super) fn parse(payload: &[u8]) -> Option<Self> {
         let mut words = core::str::from_utf8(payload).ok()?.split(' ');
         let mut members = Self::default();
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_written_as_they_are_read() {
+    fn a_members_push_round_trips() {
         let text = "EPOCH 7 LEADS 1 PRIMARY [::1]:7 MEMBER [::1]:7 MEMBER db.example:16004";
         let members = Members::parse(text.as_bytes()).expect("sound");
         assert_eq!((members.epoch, members.leads), (Epoch(7), true));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_pairs_bad_addresses_and_too_many_are_skipped() {
+    fn unknown_options_and_invalid_or_excess_addresses_are_skipped() {
         let text = "LATER MEMBER MEMBER :1 MEMBER a:0 MEMBER a:65536 PRIMARY a EPOCH";
         assert_eq!(Members::parse(text.as_bytes()), Some(Members::default()));
         let many = Members::parse("MEMBER a:1 ".repeat(100).as_bytes()).expect("sound");

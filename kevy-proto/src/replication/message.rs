@@ -1,11 +1,11 @@
-//! What flows from a primary to a replica: entries, heartbeats and snapshots, written.
+//! The messages from a primary to a replica (entries, heartbeats and snapshots), and their encoders.
 
 use super::{Answer, Epoch, LINE_END, MAX_CHUNK_BYTES};
 use bytes::BytesMut;
 use core::fmt::Write;
 use core::ops::Range;
 
-/// What was read from a primary. Bytes are given as where they stand in the buffer that was read.
+/// A decoded message from a primary. Payloads are byte ranges in the input buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamMessage {
     /// The answer to a handshake. An error or a full sync can also be announced at any later time.
@@ -40,11 +40,11 @@ pub enum StreamMessage {
 /// A log entry as it is sent in the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryFrame {
-    /// Its place: one more than that of the entry before it.
+    /// The entry's replication offset, which is one more than the previous entry's.
     pub offset: u64,
     /// The epoch it was written in, if the frame says so.
     pub epoch: Option<Epoch>,
-    /// Where its encoded bytes stand.
+    /// The range of the encoded entry in the input buffer.
     pub payload: Range<usize>,
 }
 
@@ -59,7 +59,7 @@ pub struct SnapshotTotals {
     pub checksum: u32,
 }
 
-/// Counts a snapshot as it passes by, on either side.
+/// Computes the size and checksum of a snapshot while it is sent or received.
 #[derive(Debug)]
 pub struct SnapshotDigest {
     chunks: u64,
@@ -107,7 +107,7 @@ pub fn push_entry(out: &mut BytesMut, offset: u64, epoch: Epoch, payload: &[u8])
     out.extend_from_slice(LINE_END);
 }
 
-/// Appends what stands before an entry's bytes; these and [`LINE_END`] must follow.
+/// Appends the header of an entry. The caller must then append the payload and [`LINE_END`].
 pub fn push_entry_header(out: &mut BytesMut, offset: u64, epoch: Epoch, length: usize) {
     out.extend_from_slice(b"*3");
     push_prefixed(out, b':', offset);
@@ -116,7 +116,7 @@ pub fn push_entry_header(out: &mut BytesMut, offset: u64, epoch: Epoch, length: 
     out.extend_from_slice(LINE_END);
 }
 
-/// Appends the end of the line before, and the first part of the next.
+/// Terminates the previous line, and starts a new one with `prefix` and `number`.
 fn push_prefixed(out: &mut BytesMut, prefix: u8, number: u64) {
     out.extend_from_slice(LINE_END);
     out.extend_from_slice(&[prefix]);
@@ -154,7 +154,7 @@ pub fn push_snapshot_end(out: &mut BytesMut, offset: u64, totals: &SnapshotTotal
     );
 }
 
-/// Appends what a replica acknowledges: what it has applied, and what of that is durable if it knows.
+/// Appends `REPLCONF ACK` with the replica's applied offset and, if known, its durable offset.
 pub fn push_ack(out: &mut BytesMut, offset: u64, durable: Option<u64>) {
     let mut number = itoa::Buffer::new();
     let offset = number.format(offset).as_bytes();

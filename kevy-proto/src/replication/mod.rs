@@ -1,4 +1,4 @@
-//! What a primary and a replica say to each other about one shard.
+//! The replication protocol between a primary and a replica, for one shard.
 //!
 //! ```text
 //! replica -> primary   REPLICATE FROM offset ID name [KEY value]...      once, a request in RESP
@@ -15,14 +15,14 @@
 //! anybody -> member    REPLCONF MEMBERS                                  in place of a handshake; a push answers it
 //! ```
 //!
-//! Offsets count entries: the first has offset 1, and 0 is the empty key space. Which line of entries an offset counts is said
-//! by a [`History`].
+//! Offsets count entries: the first has offset 1, and 0 is the empty keyspace. A [`History`] identifies the
+//! sequence of entries that an offset refers to.
 //!
-//! **Versions.** `VERSION n` says which version the replica speaks; absent means 1. A primary refuses what is newer than
-//! [`VERSION`]. Within a version only fields that may be ignored are added: pairs behind the fixed words of a request or a
-//! line, words at its end, elements of an entry's array before its bytes. Readers skip those that they do not know, and take
-//! what older peers leave out (`*2` without an epoch, `+PING` with less) as unknown. A changed meaning needs a new version.
-//! A [`Push`] is sent only to a replica that has named its kind among its [`Capabilities`].
+//! **Versions.** `VERSION n` is the replica's protocol version, 1 by default. A primary refuses versions newer than [`VERSION`]. Within a
+//! version, only ignorable fields may be added: name-value pairs after the fixed words of a request or a line, trailing words, and
+//! elements before the payload of an entry's array. Readers skip unknown fields, and treat those that older peers omit (`*2` without an
+//! epoch, a shorter `+PING`) as unknown. A changed meaning needs a new version. A [`Push`] is sent only to a replica that has named its
+//! kind among its [`Capabilities`].
 
 mod capabilities;
 mod cut;
@@ -55,14 +55,14 @@ use core::fmt;
 pub const VERSION: u32 = 1;
 /// The longest line, without its end.
 pub const MAX_LINE_BYTES: usize = 8 * 1024;
-/// The largest entry that travels. A larger one is not streamed: replicas get a snapshot instead.
+/// The maximum size of a streamed entry. In place of a larger one, replicas get a snapshot.
 pub const MAX_ENTRY_BYTES: usize = 1 << 30;
 /// The largest chunk of a snapshot.
 pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// What follows the bytes of an entry or a chunk.
 pub const LINE_END: &[u8] = b"\r\n";
 
-/// The number of an election; grows with each, and no two primaries ever have the same. 0 where nobody is elected.
+/// The number of an election. It increases with each one, so no two elected primaries share it. It is 0 without elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 

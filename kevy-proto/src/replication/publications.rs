@@ -10,7 +10,7 @@ use super::push::{PUBLISH, push_frame};
 use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// What stands before a message's channel.
+/// The size of a message's header: the `sharded` flag and two lengths.
 const HEADER_BYTES: usize = 9;
 
 /// A message that was published.
@@ -24,7 +24,7 @@ pub struct Published<'a> {
     pub sharded: bool,
 }
 
-/// Messages in the order in which they were published, and the writes that came before them.
+/// Pub/sub messages in publication order, with the replication offsets of the writes that preceded them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publications {
     after: Vec<u64>,
@@ -62,7 +62,7 @@ impl Publications {
         core::iter::from_fn(move || take_message(&mut rest))
     }
 
-    /// How much memory they take, by estimate.
+    /// The estimated memory usage, in bytes.
     pub fn len_bytes(&self) -> usize {
         size_of::<Self>() + size_of_val(self.after()) + self.messages.len()
     }
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_payload_that_announces_more_than_it_has_is_refused() {
+    fn a_payload_shorter_than_its_declared_lengths_is_rejected() {
         for payload in [
             &b"\x01"[..],
             b"\xff\xff12345678",

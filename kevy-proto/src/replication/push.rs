@@ -1,4 +1,4 @@
-//! What a primary sends beside the stream: it has no offset, and is not acknowledged.
+//! Out-of-band messages from a primary. They have no replication offset, and are not acknowledged.
 
 use super::message::push_line;
 use super::{CutRange, LINE_END, Members, Publications, StreamFault};
@@ -15,17 +15,17 @@ pub(super) const ORDERED: &str = "ordered";
 const GROUP: &str = "group";
 pub(super) const CUT: &str = "cut";
 
-/// A message outside the offsets.
+/// An out-of-band message in the replication stream. It does not advance the offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Push {
-    /// What the primary's clients have published.
+    /// Pub/sub messages that were published on the primary.
     Publications(Publications),
-    /// What a member knows of its cluster.
+    /// The group's members and primary, as far as the sender knows them.
     Members(Members),
-    /// Before the answer to a handshake: this connection carries cuts.
+    /// Announces, before the handshake's answer, that the stream contains [`Push::Cut`] markers.
     Ordered,
-    /// A range of cuts at this point of the stream.
+    /// Marks this point of the stream as part of a consistent cut across the streams of all shards.
     Cut(CutRange),
     /// The group identity that the replica must expect from now on. It precedes the handshake's answer, or follows once
     /// the group has an id.
@@ -38,7 +38,7 @@ impl Push {
     /// Reads the two parts that [`decode_push`](super::decode_push) has found.
     ///
     /// # Errors
-    /// If the payload is not one of its kind.
+    /// If the payload is malformed for its kind.
     pub fn parse(kind: &[u8], payload: Bytes) -> Result<Self, StreamFault> {
         let push = match core::str::from_utf8(kind) {
             Ok(PUBLISH) => Publications::parse(payload).map(Self::Publications),
@@ -60,7 +60,7 @@ pub fn push_group(out: &mut BytesMut, group: Addressee) {
     });
 }
 
-/// Appends a push, whose payload of `length` bytes `write` appends.
+/// Appends a push message. `write` must append exactly `length` bytes of payload.
 pub(super) fn push_frame(
     out: &mut BytesMut,
     kind: &str,

@@ -147,7 +147,7 @@ impl RequestBuffer {
         self.bytes.extend_from_slice(arg);
     }
 
-    /// Removes all arguments and keeps the room.
+    /// Removes all arguments, and keeps the allocated capacity.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.spans.clear();
@@ -163,7 +163,7 @@ impl RequestBuffer {
         self.bytes.capacity() + self.spans.capacity() * size_of::<Span>()
     }
 
-    /// Bytes held, for limits.
+    /// The bytes in use, for enforcing buffer limits.
     pub fn len_bytes(&self) -> usize {
         self.bytes.len() + self.spans.len() * size_of::<Span>()
     }

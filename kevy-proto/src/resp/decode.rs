@@ -1,9 +1,8 @@
 //! Reads requests: RESP arrays of bulk strings, and lines that a person types ("inline commands").
 //!
-//! The decoder copies nothing. It looks at the connection's buffer, remembers how far it has understood the request
-//! that starts there, and answers with the places of its arguments. A request may arrive in any number of pieces: no byte
-//! is examined twice but for the few of one header, so the work is linear in the bytes received however they are cut, and
-//! the outcome never depends on the cuts.
+//! The decoder works in place on the connection's buffer. It remembers how much of the current request it has parsed, and returns the
+//! spans of the arguments. A request may be split over any number of reads. Only the few bytes of one header are ever scanned twice, so
+//! the work is linear in the input, and the result does not depend on how the input is split.
 //!
 //! Accepts and refuses what Redis 7.0.15 accepts and refuses, in the same words (see `tests/redis_table.rs`), but for three
 //! cases. Redis stops searching for a line's end at a zero byte, and so never answers such a line: here a zero byte is like
@@ -25,12 +24,12 @@ pub const MAX_ARGUMENTS: usize = i32::MAX as usize;
 pub const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// Longest header line (`*3`, `$16`), in bytes without its line end.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
-/// Spans kept between requests, so that a connection which once sent a huge request does not hold its memory for ever.
+/// The span capacity retained between requests, so that one huge request does not hold its memory for ever.
 const KEPT_SPANS: usize = 256;
-/// Unescaped bytes kept between requests.
+/// The capacity of the unescaping buffer that is retained between requests.
 const KEPT_SCRATCH_BYTES: usize = 4096;
 
-/// What a request may measure at most. A request beyond a limit is refused before its bytes are waited for.
+/// Size limits for requests. A request that declares a larger size is rejected without waiting for its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of one argument.
@@ -54,7 +53,7 @@ impl Default for Limits {
     }
 }
 
-/// What stands at the start of a buffer.
+/// The result of decoding the start of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decoded {
     /// A whole request. Its arguments (at least one) are [`Decoder::args`] of the same buffer until the next decode.
@@ -67,7 +66,7 @@ pub enum Decoded {
         /// Bytes to drop from the buffer.
         consumed: usize,
     },
-    /// The beginning of a request. Decode again when more bytes have been appended to the same beginning.
+    /// The request is incomplete. Append more bytes to the buffer and decode again.
     Incomplete,
 }
 
@@ -85,11 +84,11 @@ pub struct Decoder {
     scratch: Vec<u8>,
     /// Whether `spans` lie in `scratch` and not in the buffer.
     unescaped: bool,
-    /// Whether `spans` are a whole request: the answer to the last decode.
+    /// Whether the last decode found a complete request, whose arguments are in `spans`.
     complete: bool,
     /// Arguments still missing; none while the count itself is unknown.
     missing: Option<NonZeroUsize>,
-    /// Bytes of the buffer that are understood: the start of the next header.
+    /// The number of bytes parsed so far, which is the offset of the next header.
     understood_bytes: usize,
     /// Bytes of the buffer searched for a line end without success.
     searched_bytes: usize,
@@ -120,7 +119,7 @@ impl Decoder {
         self.spans.capacity() * size_of::<Span>() + self.scratch.capacity()
     }
 
-    /// Between requests, forgets the last one and frees what a large one has made it allocate.
+    /// Drops the last request's arguments and frees excess capacity. Does nothing in the middle of a request.
     #[doc(hidden)]
     pub fn release_memory(&mut self) {
         if self.is_idle() {
@@ -132,7 +131,7 @@ impl Decoder {
     ///
     /// # Errors
     ///
-    /// When the bytes can never become a request: to be sent to the client, and its connection closed.
+    /// If the input is not valid RESP. The caller should send the error to the client and close the connection.
     pub fn decode(&mut self, buffer: &[u8]) -> Result<Decoded, ProtocolError> {
         if self.is_idle() {
             self.forget();
@@ -150,8 +149,8 @@ impl Decoder {
         outcome
     }
 
-    /// For reading ahead in a pipeline: if `buffer` has a whole, ordinary request of at most `most_arguments` at `start`, appends
-    /// its arguments to `spans` and returns its end. Otherwise [`Decoder::decode`] has to look at it, and `spans` is as before.
+    /// The fast path for reading ahead in a pipeline. If a complete RESP array of at most `most_arguments` begins at `start`, appends its
+    /// arguments to `spans` and returns its end. Otherwise leaves `spans` unchanged, and the caller must use [`Decoder::decode`].
     #[doc(hidden)]
     #[inline]
     pub fn decode_whole(
@@ -172,6 +171,7 @@ impl Decoder {
                 .and_then(|line| usual_header(line, b'$'));
             let Some(header) = header.filter(|header| header.number <= self.limits.bulk_bytes)
             else {
+                // Make the bounds check after the loop fail, so that it restores `spans`.
                 position = usize::MAX;
                 break;
             };
@@ -195,7 +195,7 @@ impl Decoder {
         }
     }
 
-    /// Whether no request has begun to arrive that is not yet whole.
+    /// Whether the decoder is between requests, with no partial request pending.
     pub fn is_idle(&self) -> bool {
         self.understood_bytes == 0 && self.searched_bytes == 0
     }
@@ -356,7 +356,7 @@ mod tests {
     use alloc::string::ToString;
     use alloc::vec;
 
-    /// All requests of `input`, given in pieces that end at `cuts`, as the session would read them.
+    /// Decodes all requests in `input`, which is fed in chunks that end at the offsets `cuts`.
     fn requests(input: &[u8], cuts: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
         let mut decoder = Decoder::new();
         let (mut start, mut found) = (0, Vec::new());
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn arrays_and_lines_are_requests() {
+    fn resp_arrays_and_inline_commands_are_decoded() {
         assert_eq!(
             one(b"*2\r\n$3\r\nGET\r\n$4\r\na\r\nb\r\n"),
             [&b"GET"[..], b"a\r\nb"]

@@ -8,7 +8,7 @@ const MIN_PLAIN_EXPONENT: i32 = -4;
 /// Integers below it are exact, and printed without a search for the shortest digits.
 const EXACT_INTEGERS_BELOW: f64 = 1e15;
 
-/// Room for the text of one double.
+/// A buffer for formatting one double.
 ///
 /// The digits are the fewest that give the same number back, as in Redis 7.2 (`0.1`); Redis 7.0 prints all 17
 /// (`0.10000000000000001`). The notation is that of both: `100000000`, `1e+17`, `0.0001`, `1e-05`, `inf`, `-inf`, `nan`.
@@ -51,7 +51,7 @@ impl DoubleBuffer {
             self.put(b"-");
         }
         let number = number.abs();
-        // Exact below 2^53, so that a comparison of floats says whether there is a fraction.
+        // The round trip through `u64` is exact below 2^53, so the comparison tells whether the number is an integer.
         #[expect(
             clippy::float_cmp,
             reason = "asks whether the number is an integer, exactly"
@@ -77,7 +77,7 @@ impl DoubleBuffer {
         }
     }
 
-    /// Writes `digits`, of which `whole` stand before the point; zeros where there are fewer.
+    /// Writes `digits` with the decimal point after the first `whole`, padding with zeros if there are fewer.
     fn put_with_point(&mut self, digits: &[u8], whole: usize) {
         const ZEROS: [u8; MAX_PLAIN_EXPONENT as usize + 1] = [b'0'; 17];
         let (before, after) = digits.split_at(whole.min(digits.len()));
@@ -116,14 +116,14 @@ struct Decimal {
 impl Decimal {
     const MAX_DIGITS: usize = 17;
 
-    /// The fewest digits that give `number` back. It must be finite and positive.
+    /// The shortest decimal that parses back to `number`, which must be finite and positive.
     fn shortest(number: f64) -> Self {
         let mut decimal = Self {
             digits: [0; Self::MAX_DIGITS],
             length: 0,
             exponent: 0,
         };
-        // Ryu writes `12.5`, `1e20`, `1.5e-7`: the point and the power of ten are to be moved.
+        // Ryu writes forms such as `12.5`, `1e20` and `1.5e-7`. Normalize them to `d.ddd` and an exponent.
         let mut buffer = ryu::Buffer::new();
         let text = buffer.format_finite(number);
         let (mantissa, power) = text.split_once('e').unwrap_or((text, "0"));

@@ -39,7 +39,7 @@ impl AggregateKind {
     }
 }
 
-/// A value without elements: its type and its bytes, which are not looked at yet.
+/// A scalar value: its type, and its bytes, which are not validated yet.
 pub(super) enum Leaf<'a> {
     Simple(&'a [u8]),
     Error(&'a [u8]),
@@ -54,8 +54,8 @@ pub(super) enum Leaf<'a> {
     NullArray,
 }
 
-/// The element at the start of `bytes` and its length in bytes, or `None` if it is not whole. `searched_bytes` of its line
-/// are known to hold no line end.
+/// Decodes the element at the start of `bytes`, and returns it with its length, or `None` if it is incomplete. The first `searched_bytes`
+/// bytes are already known to contain no line end.
 pub(super) fn element<'a>(
     bytes: &'a [u8],
     searched_bytes: &mut usize,
@@ -85,7 +85,7 @@ pub(super) fn element<'a>(
     Ok(line.map(|(line, length)| (Element::Leaf(leaf(line)), length)))
 }
 
-/// The text of the line at the start of `bytes`, without its first byte and its end, and its length with both.
+/// Returns the first line of `bytes` without its type byte and CRLF, and the line's full length.
 fn line<'a>(
     bytes: &'a [u8],
     searched_bytes: &mut usize,
@@ -227,7 +227,7 @@ fn integer(text: &[u8]) -> Option<i64> {
     core::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Also `inf`, `-inf` and `nan`.
+/// Parses a double, including `inf`, `-inf` and `nan`.
 fn double(text: &[u8]) -> Option<f64> {
     core::str::from_utf8(text).ok()?.parse().ok()
 }

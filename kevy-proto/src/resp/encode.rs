@@ -1,5 +1,4 @@
-//! Writes replies. One encoder serves RESP2 and RESP3: a command says what it means (a map, a double, nothing) and the
-//! encoder says it in the client's version, as Redis does.
+//! Encodes replies. A command writes a logical type (map, double, null), and the encoder emits the RESP2 or RESP3 form, as Redis does.
 
 use super::{DoubleBuffer, ErrorReply};
 use alloc::vec::Vec;
@@ -19,7 +18,7 @@ pub enum RespVersion {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Attachment {
-    /// How many bytes of the buffer precede them.
+    /// The offset in the reply buffer at which these bytes belong.
     pub offset: usize,
     pub bytes: Bytes,
 }
@@ -60,7 +59,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// The limit, for a part of the reply that is put together in another buffer.
+    /// The size limit, so that a caller can apply it to a part of the reply that it builds in another buffer.
     pub fn limit(&self) -> usize {
         self.limit
     }
@@ -123,7 +122,7 @@ impl<'a> Encoder<'a> {
         self.line(b'+', text.as_bytes());
     }
 
-    /// An error, on one line whatever it quotes.
+    /// Writes an error reply, replacing CR and LF in its text with spaces.
     pub fn error(&mut self, error: &ErrorReply) {
         if self.is_over_limit() {
             return;
@@ -153,7 +152,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// As [`Encoder::bulk`], as an attachment if the encoder takes them. It counts towards the limit all the same.
+    /// Like [`Encoder::bulk`], but references `bytes` without copying if attachments are enabled. They still count towards the limit.
     #[doc(hidden)]
     pub fn bulk_shared(&mut self, bytes: Bytes) {
         let fits = self.fits(&bytes);
@@ -275,7 +274,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// An error whose text is given; on one line whatever that holds.
+    /// Writes an error reply, replacing CR and LF in its text with spaces.
     pub(super) fn error_line(&mut self, text: &[u8]) {
         if !self.fits(text) {
             return self.overflow();
@@ -325,7 +324,7 @@ pub(super) fn put_bulk(out: &mut BytesMut, kind: u8, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// A kind, the digits of an `i64` with its sign, CR LF; rounded up so that it is copied in words.
+/// Room for a type byte, a signed `i64` and CRLF, rounded up to whole machine words for fast copying.
 const MAX_HEADER_BYTES: usize = 24;
 
 /// Appends `text` with a space for each CR and LF, as Redis does in errors.
@@ -375,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_has_its_form_in_both_versions() {
+    fn each_reply_type_is_encoded_in_resp2_and_resp3() {
         type Write = fn(&mut Encoder<'_>);
         let cases: [(Write, &[u8], &[u8]); 15] = [
             (|e| e.ok(), b"+OK\r\n", b"+OK\r\n"),

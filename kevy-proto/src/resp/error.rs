@@ -1,4 +1,4 @@
-//! Errors that a client sees, worded in one place and to the letter as Redis 7.2 words them.
+//! The error replies that clients see, with exactly the wording of Redis 7.2.
 
 use super::Args;
 use super::encode::put_on_one_line;
@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 use core::fmt;
 
-/// An error reply: the client's fault or the state of its data. Nothing was changed by the command that got it.
+/// An error reply, caused by the request or by the state of the data. The failed command has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ErrorReply {
     /// The key holds another type.
@@ -55,7 +55,7 @@ pub enum ErrorReply {
     Loading,
     /// Any other text, its code first (`ERR ...`).
     Other(Cow<'static, str>),
-    /// Any other text that repeats bytes of a client, its code first.
+    /// Any other error text that quotes client input, starting with the error code.
     Quoting(Vec<u8>),
 }
 
@@ -65,8 +65,8 @@ impl ErrorReply {
         Self::Other(Cow::Borrowed(text))
     }
 
-    /// An error that repeats what a client sent, to its first zero byte as in Redis: `before`, `quoted`, `after`. The code
-    /// comes first in `before`.
+    /// Builds an error from `before`, the client input `quoted` and `after`. As in Redis, the input is truncated at its first NUL byte.
+    /// `before` must start with the error code.
     pub fn quoting(before: &str, quoted: &[u8], after: &str) -> Self {
         let quoted = quotable(quoted, quoted.len());
         Self::Quoting([before.as_bytes(), quoted, after.as_bytes()].concat())
@@ -135,7 +135,7 @@ impl ErrorReply {
         self.parts(|part| put_on_one_line(out, part));
     }
 
-    /// Gives the error's text piece by piece to `put`.
+    /// Passes the error's text to `put_bytes`, in several parts.
     fn parts(&self, mut put_bytes: impl FnMut(&[u8])) {
         let mut put = |text: &str| put_bytes(text.as_bytes());
         match self {
@@ -186,7 +186,7 @@ impl ErrorReply {
     }
 }
 
-/// Bytes of an argument that an error quotes; of all arguments together, roughly.
+/// The maximum number of bytes that an error quotes from one argument, and roughly from all arguments together.
 const MAX_QUOTED_BYTES: usize = 128;
 
 /// The text of `arg` as Redis quotes it: to its first zero byte, at most `room` bytes.
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_those_of_redis() {
+    fn error_texts_match_redis() {
         let name = String::from("config|get");
         for (error, text) in [
             (

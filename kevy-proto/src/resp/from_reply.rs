@@ -1,11 +1,11 @@
-//! From a reply to the value that a verb of a library gives. RESP2 and RESP3 give the same value.
+//! Converts replies to the return types of the client libraries' methods. RESP2 and RESP3 yield the same value.
 
 use super::Reply;
 use super::values::{self, ValueFault, is_null};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A value that a reply can become.
+/// A type that can be converted from a reply.
 ///
 /// ```
 /// use kevy_proto::resp::{FromReply, Reply};
@@ -76,7 +76,7 @@ impl FromReply for String {
     }
 }
 
-/// No value is `None`.
+/// A null reply becomes `None`.
 impl<T: FromReply> FromReply for Option<T> {
     fn from_reply(reply: Reply) -> Result<Self, ValueFault> {
         if is_null(&reply) {
@@ -103,7 +103,7 @@ impl<A: FromReply, B: FromReply> FromReply for Vec<(A, B)> {
     }
 }
 
-/// What a blocking pop gives: the key and the element, or nothing in time.
+/// The reply of a blocking pop: the key and the element, or `None` on timeout.
 impl<A: FromReply, B: FromReply> FromReply for Option<(A, B)> {
     fn from_reply(reply: Reply) -> Result<Self, ValueFault> {
         if is_null(&reply) {
@@ -114,7 +114,7 @@ impl<A: FromReply, B: FromReply> FromReply for Option<(A, B)> {
     }
 }
 
-/// What a blocking pop of a sorted set gives: the key, the member and its score, or nothing in time.
+/// The reply of a blocking sorted-set pop: the key, the member and its score, or `None` on timeout.
 impl<A: FromReply, B: FromReply, C: FromReply> FromReply for Option<(A, B, C)> {
     fn from_reply(reply: Reply) -> Result<Self, ValueFault> {
         if is_null(&reply) {
@@ -141,7 +141,7 @@ impl<A: FromReply, B: FromReply, C: FromReply> FromReply for Option<(A, B, C)> {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
-    /// Where to go on; 0 when the iteration is over.
+    /// The cursor for the next call, or 0 when the iteration is complete.
     pub cursor: u64,
     /// What this step found, possibly nothing.
     pub items: Vec<T>,
@@ -174,7 +174,7 @@ where
 pub struct StreamEntry {
     /// Its id: milliseconds, `-`, and a number.
     pub id: String,
-    /// Fields and values, in their order; none of an entry that was removed while it was pending.
+    /// The fields and values, in order. Empty if the entry was deleted while it was pending.
     pub fields: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn nulls_of_both_versions_are_none() {
+    fn resp2_and_resp3_nulls_convert_to_none() {
         for null in [Reply::Null, Reply::NullArray] {
             assert_eq!(Option::<Vec<u8>>::from_reply(null.clone()).unwrap(), None);
             assert_eq!(

@@ -2,10 +2,10 @@
 
 use bytes::BytesMut;
 
-/// Up to this size an allocator keeps freed blocks resident, some for each of its size classes.
+/// Capacities below this size are rounded, because the allocator keeps some freed blocks resident for each such size class.
 const ROUNDED_BYTES: usize = 512 * 1024;
 
-/// As [`BytesMut::reserve`], to a power of two. So buffers that come and go use few size classes, and each other's blocks.
+/// Like [`BytesMut::reserve`], but rounds small capacities up to a power of two, so that short-lived buffers reuse each other's blocks.
 #[doc(hidden)]
 #[inline]
 pub fn reserve_rounded(buffer: &mut BytesMut, additional: usize) {

@@ -2,10 +2,10 @@
 
 use super::ProtocolError;
 
-/// Longest header that is accepted without a look at [`super::Limits::header_bytes`]: its kind and ten digits.
+/// The longest header that is accepted without checking [`super::Limits::header_bytes`]: the type byte and ten digits.
 pub(super) const USUAL_HEADER_BYTES: usize = 1 + USUAL_DIGITS;
 const USUAL_DIGITS: usize = 10;
-/// A header's line end. Redis looks at the first of its bytes only.
+/// The length of a header's CRLF. Redis checks only the CR.
 pub(super) const LINE_END_BYTES: usize = 2;
 
 #[derive(Clone, Copy)]
@@ -47,7 +47,7 @@ pub(super) struct Header {
 /// The fast path for a complete header with a short, non-negative number. `None` leaves the header to the slow path.
 #[inline]
 pub(super) fn usual_header(line: &[u8], kind: u8) -> Option<Header> {
-    // Almost every header has one or two digits: their bytes are looked at together, before any loop.
+    // Almost every header has one or two digits, so match those cases without a loop.
     let (number, length_bytes) = match *line {
         [first, digit @ b'0'..=b'9', b'\r', _, ..] if first == kind => {
             (usize::from(digit - b'0'), 4)
@@ -69,7 +69,7 @@ pub(super) fn usual_header(line: &[u8], kind: u8) -> Option<Header> {
     })
 }
 
-/// A number of few digits before a CR, and how many digits it has.
+/// Parses up to ten digits followed by CR. Returns the number and the count of digits.
 fn unsigned(digits: &[u8]) -> Option<(usize, usize)> {
     let mut number = 0_usize;
     for (at, byte) in digits.iter().enumerate().take(USUAL_DIGITS + 1) {

@@ -6,7 +6,7 @@
 use super::{ProtocolError, Span};
 use alloc::vec::Vec;
 
-/// A line without its end.
+/// An inline command, without its line terminator.
 #[derive(Clone, Copy)]
 pub(super) struct Line<'a>(&'a [u8]);
 
@@ -19,7 +19,7 @@ impl<'a> Line<'a> {
         memchr::memchr2(b'"', b'\'', self.0).is_some()
     }
 
-    /// Appends the places of the words of a line without quotes.
+    /// Appends the span of each word. The line must not contain quotes.
     pub(super) fn split(self, spans: &mut Vec<Span>) {
         let mut at = 0;
         while let Some(start) = next_word(self.0, at) {
@@ -31,7 +31,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Appends the words without their quotes to `scratch`, and their places there to `spans`.
+    /// Appends the unquoted words to `scratch`, and their spans within `scratch` to `spans`.
     pub(super) fn unquote(
         self,
         spans: &mut Vec<Span>,
@@ -50,7 +50,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// What stands between words: C's `isspace`.
+/// Whether `byte` is whitespace, as in C's `isspace`.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
@@ -70,7 +70,7 @@ fn word_end(line: &[u8], start: usize) -> usize {
     length.map_or(line.len(), |length| start + length)
 }
 
-/// Appends the word that starts at `at`; gives the place after it.
+/// Appends the unquoted word that starts at `at`, and returns the offset after it.
 fn unquote_word(line: &[u8], mut at: usize, out: &mut Vec<u8>) -> Result<usize, ProtocolError> {
     while let Some(byte) = line.get(at) {
         match byte {
@@ -83,7 +83,7 @@ fn unquote_word(line: &[u8], mut at: usize, out: &mut Vec<u8>) -> Result<usize, 
     Ok(at)
 }
 
-/// Appends what stands from `at` to the closing `quote`; gives the place after the quote.
+/// Appends the unescaped text from `at` to the closing `quote`, and returns the offset after that quote.
 fn unquote(
     line: &[u8],
     mut at: usize,
@@ -109,7 +109,7 @@ fn unquote(
     }
 }
 
-/// The byte that a backslash and `rest` stand for, and the bytes that make it, the backslash included.
+/// Decodes the escape sequence after a backslash. Returns the byte, and the sequence's length including the backslash.
 fn unescape(rest: &[u8]) -> (u8, usize) {
     match rest {
         [b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {

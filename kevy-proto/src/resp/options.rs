@@ -1,4 +1,4 @@
-//! Arguments that the typed verbs of `kevy-client` and `kevy-embedded` have in common.
+//! Builders for command options, shared by the typed methods of `kevy-client` and `kevy-embedded`.
 
 use alloc::string::ToString;
 
@@ -16,7 +16,7 @@ pub trait Words: Sized {
     }
 }
 
-/// How the scores of one member in several sorted sets become one.
+/// The `AGGREGATE` option: how a member's scores in several sorted sets are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
     /// Their sum.

@@ -1,5 +1,4 @@
-//! What is wrong with bytes that are no RESP. There is no way to find the next request or reply after such bytes: whoever
-//! sees one of these errors closes the connection.
+//! Errors for malformed RESP. The stream cannot be resynchronized afterwards, so the receiver must close the connection.
 
 use bytes::{BufMut, BytesMut};
 use core::fmt;
@@ -23,7 +22,7 @@ pub enum ProtocolError {
     TooBigBulkCount,
     /// A reply starts with this byte, which is no type of RESP2 or RESP3.
     UnknownType(u8),
-    /// A reply's line is not what its type says: no number, no boolean, no double.
+    /// A reply line is invalid for its type, such as an integer line without a number.
     InvalidLine,
     /// A reply's string does not end with CR LF.
     MissingLineEnd,
@@ -65,7 +64,7 @@ impl ProtocolError {
     }
 }
 
-/// An error reply is one line whatever it quotes.
+/// Replaces CR and LF with a space, because an error reply must be a single line.
 fn on_one_line(byte: u8) -> u8 {
     match byte {
         b'\r' | b'\n' => b' ',

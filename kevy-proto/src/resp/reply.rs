@@ -49,8 +49,8 @@ impl Reply {
     /// `+OK`.
     pub const OK: Self = Self::Simple(Bytes::from_static(b"OK"));
 
-    /// Appends the reply in its own form, so that decoding gives an equal value: a map stays a map, `Null` is `$-1`, which
-    /// receivers of both versions know.
+    /// Encodes the reply losslessly, so that decoding yields an equal value. A map stays a map, and `Null` is
+    /// `$-1`, which both RESP2 and RESP3 receivers understand.
     pub fn encode(&self, out: &mut BytesMut) {
         match self {
             Self::Null => out.extend_from_slice(b"$-1\r\n"),

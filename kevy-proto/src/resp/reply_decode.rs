@@ -1,8 +1,7 @@
 //! Reads replies, from a server or from another shard.
 //!
-//! A reply is read element by element. Each element is built once, when it is whole, and a reply that arrives in many
-//! pieces goes on where it stopped, so that the work is linear in its bytes. Memory grows with what has arrived, never with
-//! what is announced, and nesting is bounded, for a value is dropped and encoded by recursion.
+//! A reply is decoded element by element, and decoding resumes where it stopped when more bytes arrive, so the work is linear. Memory
+//! grows with the bytes received, never with declared lengths. Nesting is limited because values are dropped and encoded recursively.
 
 use super::element::{AggregateKind, Element, element};
 use super::{ProtocolError, Reply};
@@ -19,9 +18,9 @@ pub const MAX_REPLY_DEPTH: usize = 64;
 pub struct ReplyDecoder {
     /// Aggregates whose elements are still missing, the outermost first.
     open: Vec<Aggregate>,
-    /// Bytes of the buffer that are understood.
+    /// The number of bytes parsed so far.
     understood_bytes: usize,
-    /// Bytes after those that were searched for a line end without success.
+    /// The number of bytes after `understood_bytes` that are known to contain no line end.
     searched_bytes: usize,
 }
 
@@ -39,11 +38,11 @@ impl ReplyDecoder {
         Self::default()
     }
 
-    /// Looks for a reply at the start of `buffer`; gives it with its length in bytes, or `None` while it is not whole.
+    /// Decodes the reply at the start of `buffer`. Returns it with its length, or `None` if it is incomplete.
     ///
     /// # Errors
     ///
-    /// When the bytes can never become a reply.
+    /// If the input is not valid RESP.
     pub fn decode(&mut self, buffer: &[u8]) -> Result<Option<(Reply, usize)>, ProtocolError> {
         let outcome = self.resume(buffer);
         if !matches!(outcome, Ok(None)) {
@@ -72,7 +71,7 @@ impl ReplyDecoder {
         }
     }
 
-    /// Starts an aggregate; gives it at once if it has no elements.
+    /// Starts an aggregate. An empty one is complete, and is returned immediately.
     fn open(
         &mut self,
         kind: AggregateKind,
@@ -92,7 +91,7 @@ impl ReplyDecoder {
         Ok(None)
     }
 
-    /// Puts `reply` where it belongs, and closes what it completes; gives the whole reply when nothing is open any more.
+    /// Adds `reply` to the innermost open aggregate, and closes each aggregate that this completes. Returns the top-level reply when done.
     fn place(&mut self, mut reply: Reply) -> Option<Reply> {
         while let Some(innermost) = self.open.last_mut() {
             innermost.items.push(reply);
@@ -134,7 +133,7 @@ fn pairs(items: Vec<Reply>) -> Vec<(Reply, Reply)> {
 ///
 /// # Errors
 ///
-/// When the bytes can never become a reply.
+/// If the input is not valid RESP.
 pub fn reply_length(buffer: &[u8]) -> Result<Option<usize>, ProtocolError> {
     let (mut missing, mut at) = (1_usize, 0);
     while missing > 0 {
@@ -181,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn each_type_is_read() {
+    fn each_resp_type_is_decoded() {
         let cases: [(&[u8], Reply); 22] = [
             (b"+OK\r\n", Reply::OK),
             (b"-ERR x\r\n", Reply::Error(Bytes::from_static(b"ERR x"))),
@@ -275,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_lines_and_announcements_are_bounded() {
+    fn nesting_and_line_length_are_limited_and_declared_lengths_allocate_nothing() {
         let nested = b"*1\r\n".repeat(MAX_REPLY_DEPTH);
         let whole = [nested.as_slice(), b":1\r\n"].concat();
         assert_eq!(decoded(&whole).unwrap().unwrap().1, whole.len());

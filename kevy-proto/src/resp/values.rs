@@ -1,5 +1,4 @@
-//! From replies to values: what every library that gives a program typed results does with them. RESP2 and RESP3 give the same
-//! value.
+//! Converts replies to Rust values for the client libraries. RESP2 and RESP3 yield the same value.
 
 use super::Reply;
 use alloc::format;
@@ -10,7 +9,7 @@ use bytes::Bytes;
 /// Why a reply is not the value that was wanted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueFault {
-    /// The reply is an error reply: its text. [`Refusal::of`] knows what it means.
+    /// The server replied with this error. [`Refusal::of`] classifies it.
     #[error("{}", String::from_utf8_lossy(.0))]
     Refused(Bytes),
     /// The reply has another type, which the text describes.
@@ -19,7 +18,7 @@ pub enum ValueFault {
 }
 
 impl ValueFault {
-    /// A reply of another type.
+    /// Builds the error for a reply of an unexpected type.
     pub fn unexpected(reply: &Reply) -> Self {
         let found = match reply {
             Reply::Simple(text) => format!("status \"{}\"", text.escape_ascii()),
@@ -50,9 +49,9 @@ pub enum Refusal {
     NotInteger,
     /// The value, or the argument, is no floating point number.
     NotFloat,
-    /// The sum is no 64-bit integer.
+    /// An increment or decrement would overflow a 64-bit integer.
     Overflow,
-    /// An index or an argument is beyond what is there.
+    /// An index or an argument is out of range.
     OutOfRange,
     /// The command needs the key to exist.
     NoSuchKey,
@@ -63,7 +62,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// What an error reply with this text says, if it is one of these.
+    /// Classifies the text of an error reply. Returns `None` if it matches no variant.
     pub fn of(text: &str) -> Option<Self> {
         match text.split(' ').next()? {
             "WRONGTYPE" => return Some(Self::WrongType),
@@ -90,7 +89,7 @@ impl Refusal {
 /// The reply, unless it is an error.
 ///
 /// # Errors
-/// What the error reply says.
+/// [`ValueFault::Refused`], with the text of the error reply.
 pub fn no_error(reply: Reply) -> Result<Reply, ValueFault> {
     if let Reply::Error(text) = reply {
         return Err(ValueFault::Refused(text));
@@ -98,7 +97,7 @@ pub fn no_error(reply: Reply) -> Result<Reply, ValueFault> {
     Ok(reply)
 }
 
-/// Whether there is no value, in either version's way to say it.
+/// Whether the reply is a RESP2 or RESP3 null.
 pub fn is_null(reply: &Reply) -> bool {
     matches!(reply, Reply::Null | Reply::NullArray)
 }
@@ -136,7 +135,7 @@ pub fn count(reply: Reply) -> Result<usize, ValueFault> {
     usize::try_from(number).map_err(|_| ValueFault::unexpected(&Reply::Integer(number)))
 }
 
-/// Yes or no; RESP2 sends a number.
+/// A boolean, which RESP2 sends as an integer.
 ///
 /// # Errors
 /// For any other reply.
@@ -184,7 +183,7 @@ pub fn text(reply: Reply) -> Result<String, ValueFault> {
     String::from_utf8(bytes(reply)?).map_err(|error| ValueFault::Unexpected(error.to_string()))
 }
 
-/// The elements of an array, or of a set or a message of RESP3.
+/// The elements of an array, or of a RESP3 set or push.
 ///
 /// # Errors
 /// For any other reply.
@@ -228,7 +227,7 @@ pub fn pairs(reply: Reply) -> Result<Vec<(Reply, Reply)>, ValueFault> {
     Ok(pairs)
 }
 
-/// One step of an iteration: where to go on, and what it found.
+/// Splits a reply of the `SCAN` family into the next cursor and the items.
 ///
 /// # Errors
 /// For any other reply.
@@ -251,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_give_the_same_pairs() {
+    fn resp2_and_resp3_replies_convert_to_the_same_pairs() {
         let flat = Reply::Array(vec![bulk("a"), bulk("1"), bulk("b"), bulk("2")]);
         let nested = Reply::Array(vec![
             Reply::Array(vec![bulk("a"), bulk("1")]),
@@ -266,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reply_of_another_type_is_a_fault_and_no_value() {
+    fn converting_a_reply_of_the_wrong_type_fails() {
         assert!(integer(bulk("1")).is_err());
         assert!(done(Reply::Integer(1)).is_err());
         assert!(count(Reply::Integer(-1)).is_err());

@@ -1,4 +1,4 @@
-//! Beats, the part of a heartbeat that carries the terms of scopes, and their encoding.
+//! The *beat*, which is the part of a heartbeat that carries each scope's term and lease holder, and its encoder.
 
 use super::{Given, MoveId, Prefix, Term};
 use crate::election::{Announcement, NodeId, field, flag, frame};
@@ -18,24 +18,24 @@ pub struct BeatEnvelope {
     pub beat: Beat,
 }
 
-/// A member's statement on all scopes. The sender has stored all of it durably.
+/// A member's election state for all scopes. The sender has stored all of it durably.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Beat {
-    /// The number of the round this belongs to: larger with each round of one run of the sender, and beginning anywhere in another.
+    /// The heartbeat round number. It increases with each round, and starts at an arbitrary value after a restart.
     pub round: u64,
-    /// The receiver's newest round that the sender has seen. If the sender names the receiver as a holder, it supports
-    /// no other for `down_after` from then.
+    /// The receiver's newest round that the sender has seen. For each scope whose `holder` is the receiver, the sender promises to support
+    /// no other holder for `down_after` from then.
     pub echo: Option<u64>,
     /// The sender has lost some or all of its stored state, and supports no holder for the scopes that it omits.
     pub blank: bool,
-    /// One for each scope.
+    /// The sender's state for each scope.
     pub words: Vec<Word>,
 }
 
-/// What a member says of one scope.
+/// A member's election state for one scope.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Word {
-    /// The prefix that this is about.
+    /// The scope's key prefix.
     pub prefix: Prefix,
     /// The newest term that the member knows.
     pub term: Term,
@@ -43,11 +43,11 @@ pub struct Word {
     pub holder: NodeId,
     /// The member held that term and has given it up for good.
     pub given: Option<Given>,
-    /// The member has all keys of the scope as they were at the end of this term, or as they are.
+    /// The term up to which the member's copy of the scope is complete. It may be the current term.
     pub data: Option<Term>,
-    /// What the sender is, if it is the holder.
+    /// The sender's role in this term.
     pub standing: Standing,
-    /// The move by which it gives the scope away just now.
+    /// The id of the move, if the sender is currently moving the scope to another member.
     pub moving: Option<MoveId>,
 }
 
@@ -89,7 +89,7 @@ pub(super) mod standing {
     pub(crate) const WON: u8 = 3;
 }
 
-/// Whether the frame at the start of `buffer` is a beat, and no frame of the election; none if too little of it has come.
+/// Whether `buffer` starts with a scope heartbeat and not an election frame. `None` if the kind byte has not arrived yet.
 pub fn is_beat(buffer: &[u8]) -> Option<bool> {
     buffer.get(5).map(|kind| *kind == KIND_BEAT)
 }

@@ -1,4 +1,4 @@
-//! Decodes beats, without trusting the lengths that they announce.
+//! Decodes the scope state in heartbeats, without trusting declared lengths.
 
 use super::beat::{KIND_BEAT, standing, tag};
 use super::{Beat, BeatEnvelope, Given, MAX_SCOPES, MoveId, Prefix, Standing, Term, Word};
@@ -9,7 +9,7 @@ use bytes::Buf;
 /// The length, the version, the kind.
 const HEADER_BYTES: usize = 6;
 
-/// Reads the beat at the start of `buffer`, and how long it is; `None` if it is incomplete.
+/// Decodes the [`Beat`] frame at the start of `buffer`. Returns it with its length, or `None` if it is incomplete.
 ///
 /// # Errors
 /// If the bytes are malformed, whatever follows them.
@@ -126,7 +126,7 @@ fn word(bytes: &[u8]) -> Option<Word> {
     Some(word)
 }
 
-/// Takes values off bytes; none at their end.
+/// A cursor over encoded values. Reads fail at the end of the input.
 struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Bytes that are no value.
+/// The input is truncated or malformed.
 struct Unreadable;
 
 #[cfg(test)]

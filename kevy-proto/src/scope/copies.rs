@@ -1,4 +1,4 @@
-//! What a member remembers of its copies of scopes: format 2 of `scopes.meta`.
+//! Format 2 of `scopes.meta`, which adds the state of the member's local copy of each scope.
 //!
 //! ```text
 //! kevy scopes 2
@@ -20,28 +20,28 @@ use core::fmt;
 pub const MAX_SCOPE_STATE_BYTES: usize = 2 * MAX_SCOPE_MEMORY_BYTES;
 
 const TITLE: &str = "kevy scopes 2\n";
-/// In the order of [`CopyState::flags`].
+/// The letters that represent the flags in the file, in the order of [`CopyState::flags`].
 const FLAGS: [char; 5] = ['r', 'l', 'u', 'b', 'c'];
 
-/// A span of a term in which the set of standbys only grows. A copy of a generation has every write that was acknowledged under
-/// `min_replicas_to_write` up to and including it. Number 0 is not announced by anybody: it stands for the time before.
+/// A period within a term during which the set of standbys only grows. A copy at some generation has every write acknowledged under
+/// `min_replicas_to_write` in that generation or earlier. Number 0 is never announced, and means "before the first generation".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
     /// The term.
     pub term: Term,
-    /// Counts from 1 within it.
+    /// The generation's number within the term, from 1.
     pub number: u64,
 }
 
-/// What a member must not forget of its keys of one scope.
+/// The durable state of a member's local copy of one scope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[expect(clippy::struct_excessive_bools, reason = "independent flags of a file")]
 pub struct CopyState {
     /// The newest generation that any writer is known to have announced.
     pub newest: Generation,
-    /// The keys are a complete copy, of this generation.
+    /// The generation of the local copy, if that copy is complete.
     pub complete: Option<Generation>,
-    /// The keys came from a writer, so a resync may replace them without saving them.
+    /// The keys were replicated from a writer, so a resync may replace them without backing them up.
     pub is_received: bool,
     /// A full sync or a deletion has begun and not ended.
     pub is_loading: bool,
@@ -49,7 +49,7 @@ pub struct CopyState {
     pub is_unmerged: bool,
     /// This member is the configured writer, has lost the keys, and asks for a hand-back.
     pub wants_back: bool,
-    /// The data directory is another member's, so whatever keys it has are not those that this member wrote.
+    /// The data directory was copied from another member, so its keys are not the ones that this member wrote.
     pub is_copied_directory: bool,
 }
 
@@ -58,7 +58,7 @@ pub struct CopyState {
 pub struct ScopeState {
     /// Terms and holders.
     pub memory: ScopeMemory,
-    /// A checksum of the prefixes of the table under which it was written.
+    /// A checksum of the prefixes that the `scopes` setting had when the file was written.
     pub prefixes: u32,
     /// One for each scope of that table, and for each removed prefix that is not merged yet; empty if the file has format 1.
     pub copies: Vec<(Prefix, CopyState)>,
@@ -123,8 +123,8 @@ impl fmt::Display for Generation {
 }
 
 impl ScopeState {
-    /// Records that keys may be missing. The member keeps its terms, but no copy counts as complete, and a resync saves
-    /// what it replaces.
+    /// Records that keys may be missing. Terms are kept, but no copy is complete any more, and a resync backs
+    /// up the keys that it replaces.
     pub fn mark_incomplete(&mut self) {
         for record in &mut self.memory.scopes {
             let is_holder = record.holder == self.memory.node && record.given.is_none();
@@ -187,7 +187,7 @@ mod tests {
     use crate::election::NodeId;
 
     #[test]
-    fn both_formats_are_read() {
+    fn scopes_meta_formats_1_and_2_are_decoded() {
         let memory = ScopeMemory::empty(NodeId::new("a").unwrap());
         let old = ScopeState::decode(memory.encode().as_bytes()).unwrap();
         assert_eq!((&old.memory, old.copies.len()), (&memory, 0));

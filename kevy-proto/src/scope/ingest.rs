@@ -1,4 +1,4 @@
-//! A scope's keys on their way: the frames of one move, and how they become bytes.
+//! The frames that transfer a scope's keys to another member during a move, and their encoder.
 //!
 //! ```text
 //! frame      version:u8  kind:u8  move:u64  body  crc32c:u32      of all before; little-endian throughout
@@ -22,14 +22,14 @@ use crate::time::UnixMillis;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Names one attempt to move a scope. Random, so that no two attempts have the same.
+/// The random id of one attempt to move a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MoveId(pub u64);
 
 /// One frame of a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IngestFrame<'a> {
-    /// A scope's keys are to come.
+    /// Starts the transfer of a scope's keys.
     Begin {
         /// The term that the source holds.
         term: Term,
@@ -75,7 +75,7 @@ pub(super) const INGEST_VERSION: u8 = 1;
 pub(super) const HEAD_BYTES: usize = 10;
 /// The checksum.
 pub(super) const TAIL_BYTES: usize = 4;
-/// What stands before an item's key.
+/// The size of an item's header: two lengths and the expiry time.
 pub const ITEM_HEAD_BYTES: usize = 16;
 /// No deadline.
 pub(super) const NEVER: i64 = i64::MIN;
@@ -93,7 +93,7 @@ pub(super) mod kind {
 }
 
 impl Item<'_> {
-    /// What it counts in a move's bytes.
+    /// The size of the key and the payload, which counts towards the byte total of a move.
     pub fn len_bytes(&self) -> u64 {
         (self.key.len() + self.payload.len()) as u64
     }

@@ -1,4 +1,4 @@
-//! Frames of a move read from bytes. Nothing is allocated: what a frame announces is compared with what has come.
+//! Decodes the frames of a scope move. Declared lengths are checked against the input, and nothing is allocated.
 
 use super::ingest::{
     HEAD_BYTES, INGEST_VERSION, ITEM_HEAD_BYTES, MAX_FRAME_OF_ITEMS_BYTES, MAX_ITEMS_PER_FRAME,
@@ -27,13 +27,13 @@ pub enum IngestFault {
     /// A member's name is invalid.
     #[error("the frame has an invalid member id")]
     Name,
-    /// The items do not fill the frame, or have no key.
+    /// Bytes remain after the declared number of items.
     #[error("the items do not fill the frame")]
     Items,
     /// More items than a frame may have, or none.
     #[error("a frame has 1 to {MAX_ITEMS_PER_FRAME} items, not {0}")]
     Count(u32),
-    /// Several items in a frame that is too long for several.
+    /// A frame with more than one item exceeds the size limit.
     #[error("a frame of several items has at most {MAX_FRAME_OF_ITEMS_BYTES} bytes, not {0}")]
     TooLong(usize),
     /// Something follows the frame's end.
@@ -41,7 +41,7 @@ pub enum IngestFault {
     Trailing,
 }
 
-/// Reads the frame that `bytes` are.
+/// Decodes `bytes` as exactly one frame.
 ///
 /// # Errors
 /// If the bytes are not exactly one valid frame.
@@ -102,7 +102,7 @@ fn items(mut reader: Reader<'_>, length: usize) -> Result<IngestFrame<'_>, Inges
     whole.then_some(frame).ok_or(IngestFault::Items)
 }
 
-/// The items of a frame, all of which are there.
+/// The encoded items of a frame, already checked to be complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Items<'a> {
     count: u32,
@@ -126,13 +126,13 @@ impl<'a> Items<'a> {
     }
 }
 
-/// Items as [`put_item`](super::put_item) wrote them, one after the other; ends at the first that is none.
+/// Iterates over items encoded by [`put_item`](super::put_item), and stops at the first truncated one.
 pub fn items_in(bytes: &[u8]) -> impl Iterator<Item = Item<'_>> {
     let mut reader = Reader { rest: bytes };
     core::iter::from_fn(move || reader.item().ok())
 }
 
-/// Takes values off bytes.
+/// A cursor over a frame's body.
 struct Reader<'a> {
     rest: &'a [u8],
 }

@@ -1,4 +1,4 @@
-//! Connections between members with scopes, protocol version 2, and how their frames become bytes.
+//! The frames of protocol version 2 between members with scopes, and their encoder.
 //!
 //! ```text
 //! connection   preamble  frame*                   who connects sends the preamble; little-endian throughout
@@ -21,7 +21,7 @@ pub const LINK_PREAMBLE: [u8; 6] = [2, 0, 0, 0, 2, 0];
 /// The longest frame that carries no entries.
 pub const MAX_CONTROL_FRAME_BYTES: usize = 64 * 1024;
 
-/// What a member tells every other one, some times a second.
+/// The state that a member sends to each peer several times a second.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Terms and leases.
@@ -30,7 +30,7 @@ pub struct Heartbeat {
     pub copies: Vec<CopyStatus>,
 }
 
-/// What a member says of its keys of one scope.
+/// The state of a member's local copy of one scope, as reported in heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -43,13 +43,13 @@ pub struct CopyStatus {
     pub complete: Option<Generation>,
     /// How far the member has written the scope's stream, or applied it; 0 if it does not know.
     pub offset: u64,
-    /// As the writer: the member that is to follow because the scope moves there.
+    /// Set by the writer before a scope move: the target member, which should start replicating the scope.
     pub invited: Option<NodeId>,
     /// The member is the writer, and accepts followers.
     pub is_serving: bool,
     /// The member follows the scope, or would if the scope had a writer.
     pub is_follower: bool,
-    /// The member takes the scope over if it is the best placed to.
+    /// The member is eligible to take the scope over.
     pub is_candidate: bool,
     /// The member would vote for a candidate now, because no lease binds it.
     pub is_free: bool,
@@ -62,9 +62,9 @@ pub struct CopyStatus {
 /// A point in the stream of a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamPosition {
-    /// Random, and drawn anew whenever a member begins to write the scope.
+    /// The random id of the stream. It changes whenever a member becomes the scope's writer.
     pub stream: u64,
-    /// Counts its records.
+    /// The number of records in the stream up to this point.
     pub offset: u64,
 }
 
@@ -83,7 +83,7 @@ pub struct Subscription {
     pub term: Term,
     /// The position of the follower's copy, if it is known.
     pub position: Option<StreamPosition>,
-    /// [`LinkFrame::Keys`] follow, which the writer adds unless it has them; an empty frame ends them.
+    /// The follower sends its own keys next, in [`LinkFrame::Keys`] frames up to an empty one. The writer adds the keys that it lacks.
     pub offers_keys: bool,
 }
 
@@ -100,17 +100,17 @@ pub enum LinkFrame {
         position: StreamPosition,
         /// The writer's generation.
         generation: Generation,
-        /// All keys are sent first, mixed with the records of those that were sent.
+        /// A full sync comes first: all keys, interleaved with new writes to the keys already sent.
         is_full: bool,
     },
-    /// One entry for each key, which rebuilds it. Of a large collection it is only `DEL`: its pieces follow as
-    /// [`LinkFrame::Records`] of the present offset, up to an empty one.
+    /// One entry for each key, which rebuilds it. For a large collection the entry is only a `DEL`, and the contents follow in
+    /// [`LinkFrame::Records`] frames at the current offset, terminated by an empty one.
     Keys(Bytes),
     /// One entry for each atomic write, up to an offset.
     Records(u64, Bytes),
     /// All keys were sent: the copy is the state at this offset.
     Synced(u64),
-    /// The writer waits for this follower from here on, so its copy is of this generation.
+    /// The writer now waits for this follower's acknowledgements, so the follower's copy belongs to this generation.
     Standby(Generation),
     /// The follower has a complete copy up to these offsets.
     Ack {
@@ -257,7 +257,7 @@ impl Subscription {
     }
 }
 
-/// The first flag is the lowest bit.
+/// Packs `flags` into one byte, with the first flag in the lowest bit.
 fn put_flags(out: &mut BytesMut, flags: &[bool]) {
     let set = flags.iter().enumerate();
     out.put_u8(set.map(|(bit, is_set)| u8::from(*is_set) << bit).sum());

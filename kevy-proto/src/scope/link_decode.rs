@@ -1,4 +1,4 @@
-//! Frames between members read from bytes. Nothing is allocated for what a frame only announces.
+//! Decodes the frames between members with scopes. A declared length alone never causes an allocation.
 
 use super::beat_decode::announcement_in;
 use super::link::{HEADER_BYTES, kind};
@@ -30,7 +30,7 @@ pub enum LinkFault {
     Malformed(u8),
 }
 
-/// Takes the preamble off `input`. False if it has not come in whole.
+/// Consumes the preamble from `input`. Returns false if it is incomplete.
 ///
 /// # Errors
 /// If the connection begins with something else.
@@ -46,7 +46,7 @@ pub fn decode_link_preamble(input: &mut BytesMut) -> Result<bool, LinkFault> {
     }
 }
 
-/// Takes the next frame off `input`, if it has come in whole. Only on a stream may frames with entries have any length.
+/// Consumes the next frame from `input`, if it is complete. Only `Keys` and `Records` frames with `is_stream` may exceed the size limit.
 ///
 /// # Errors
 /// If the bytes are malformed, whatever follows them.
@@ -77,7 +77,7 @@ pub fn peek_announcement(input: &[u8]) -> Option<Announcement> {
     (header[0] == kind::HEARTBEAT).then(|| announcement_in(body))?
 }
 
-/// Takes values off a frame's body.
+/// A cursor over a frame's body.
 struct Reader(Bytes);
 
 impl Reader {
@@ -161,7 +161,7 @@ impl Reader {
         })
     }
 
-    /// The rest, if it is effect entries.
+    /// Consumes the rest of the body, which must consist of valid `Effects` log entries.
     fn entries(&mut self) -> Option<Bytes> {
         let is_effects = |entry| matches!(entry, Ok(Entry::Effects(_)));
         Entries::of(&self.0).all(is_effects).then(|| self.rest())
@@ -195,7 +195,7 @@ impl Reader {
         (length <= self.0.len()).then(|| self.0.split_to(length))
     }
 
-    /// The rest, if it is one line of text: it ends up in logs and error replies.
+    /// Consumes the rest of the body as text. Control characters are rejected, because the text ends up in logs and error replies.
     fn text(&mut self) -> Option<String> {
         let text = String::from_utf8(self.rest().into()).ok()?;
         (!text.contains(char::is_control)).then_some(text)
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_entries_of_a_stream_may_be_long() {
+    fn only_data_frames_on_a_scope_stream_may_exceed_the_size_limit() {
         let header = |kind| BytesMut::from(&[kind, 0, 0, 0, 1, 0, 0, 0, 0][..]);
         assert_eq!(decode_link_frame(&mut header(kind::KEYS), true), Ok(None));
         for (kind, is_stream) in [(kind::KEYS, false), (kind::INGEST, true)] {

@@ -18,9 +18,9 @@
 //!
 //! The file is replaced as a whole: written under a temporary name, synced, renamed, and its directory synced.
 //!
-//! **What a fault means.** As for the ballot: [`ScopeMemoryFault::Version`]: do not start. Everything else: the member has
-//! forgotten whom it upholds, and must say so ([`crate::scope::Beat::blank`]) until it has learned it from others. A missing file beside a
-//! readable ballot means that there was nothing to remember.
+//! **Handling errors.** On [`ScopeMemoryFault::Version`], the server must not start. After any other error the member no longer knows
+//! which lease holders it supports, and must set [`crate::scope::Beat::blank`] until it has relearned that from its peers. A missing file
+//! next to a readable `elect.meta` means that there was no state to store.
 //!
 //! A file that names another node was copied together with its data directory. That proves where the data comes from; and the ballot
 //! that came with it must not be used.
@@ -38,24 +38,24 @@ use core::fmt::{self, Write};
 pub const SCOPE_MEMORY_FILE: &str = "scopes.meta";
 /// The maximum length of the file.
 pub const MAX_SCOPE_MEMORY_BYTES: usize = 2 * MAX_SCOPES * 512;
-/// Scopes that are not in the table any more are remembered, too.
+/// Exceeds `MAX_SCOPES`, because the file also keeps scopes that were removed from the configuration.
 const MAX_RECORDS: usize = 2 * MAX_SCOPES + 1;
 
 const TITLE: &str = "kevy scopes ";
 const FORMAT: u32 = 1;
 
-/// What a member must not forget.
+/// A member's durable election state for all scopes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ScopeMemory {
     /// The member that wrote this state.
     pub node: NodeId,
-    /// The member has lost its state for the other scopes, and has not relearned it yet.
+    /// The member has lost its state for the scopes not listed in `scopes`, and has not relearned it yet.
     pub forgotten: bool,
     /// One record for each scope that has state to store.
     pub scopes: Vec<ScopeRecord>,
 }
 
-/// What a member must not forget of one scope.
+/// A member's durable election state for one scope.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ScopeRecord {
     /// The scope.
@@ -72,11 +72,11 @@ pub struct ScopeRecord {
     pub over: Option<Term>,
     /// Keys of an unfinished move.
     pub staged: Option<Staged>,
-    /// Keys that were given away are still there.
+    /// The scope has moved to another member, but the local keys are not deleted yet.
     pub leftover: bool,
 }
 
-/// Keys of an unfinished move that lie ready at its target.
+/// Identifies an unfinished scope move whose keys are already staged on the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Staged {
     /// The move.
@@ -87,7 +87,7 @@ pub struct Staged {
     pub term: Term,
 }
 
-/// Why a file is not a valid memory of scopes.
+/// Why `scopes.meta` cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeMemoryFault {
     /// The checksum is missing or wrong: the file was not written to its end, or is damaged.
@@ -96,13 +96,13 @@ pub enum ScopeMemoryFault {
     /// The file is of a newer format.
     #[error("it has format {0}, written by a newer kevy")]
     Version(u32),
-    /// Its lines are not those of a memory of scopes.
+    /// The file's lines do not match the format.
     #[error("it is not a valid scope state file")]
     Malformed,
 }
 
 impl ScopeRecord {
-    /// Nothing but a term and its holder.
+    /// Creates a record with only a term and its holder.
     pub fn new(prefix: Prefix, term: Term, holder: NodeId) -> Self {
         Self {
             prefix,
@@ -142,7 +142,7 @@ impl ScopeRecord {
         Ok(())
     }
 
-    /// Takes one line that follows the record's first two.
+    /// Parses one optional line of the record. Returns `None` if it is malformed or repeated.
     fn take(&mut self, line: &str) -> Option<()> {
         let mut words = line.split(' ');
         let kind = words.next()?;
@@ -174,7 +174,7 @@ impl ScopeRecord {
 }
 
 impl ScopeMemory {
-    /// Nothing to remember.
+    /// Creates a state without any scopes.
     pub fn empty(node: NodeId) -> Self {
         Self {
             node,
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_a_short_text() {
+    fn the_file_encodes_to_the_expected_text() {
         let mut record = ScopeRecord::new(Prefix::new("app:billing:").unwrap(), Term(1), id("b"));
         record.given = Some(Given {
             to: id("c"),
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_told_from_damage() {
+    fn a_newer_format_and_a_damaged_file_give_different_errors() {
         let decode = |body: &str| ScopeMemory::decode(sealed(body).as_bytes());
         assert_eq!(
             decode("kevy scopes 2\nanything\n"),

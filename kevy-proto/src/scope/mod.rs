@@ -1,7 +1,7 @@
-//! What the members of a cluster say to each other about scopes, and what each of them must never forget of it.
+//! The messages that the members of a cluster exchange about scopes, and the state that each must persist.
 //!
-//! A *scope* is a prefix of keys with one writer. Who that is changes by *terms*: each term of a scope has at most one holder, and
-//! only the holder of the newest term accepts writes, while a majority upholds it.
+//! A *scope* is a key prefix with one writer. Ownership is divided into *terms*, each with at most one holder. Only the holder of the
+//! newest term accepts writes, and only while a majority grants it a lease.
 //!
 //! * [`LinkFrame`]: what goes over a connection between members: heartbeats, or the stream of one scope.
 //! * [`Beat`]: the part of a heartbeat that is about terms and leases. It has the form of a frame of [`crate::election`]:
@@ -49,7 +49,7 @@ pub use writers::{MAX_WRITERS_BYTES, WRITERS_FILE, decode_writers, encode_writer
 use crate::election::NodeId;
 use core::fmt;
 
-/// The most scopes of a table: a beat names each of them.
+/// The maximum number of configured scopes. Every heartbeat lists them all.
 pub const MAX_SCOPES: usize = 64;
 
 /// The number of a scope's period of ownership. Each term has at most one holder. Term 0 belongs to the configured writer.
@@ -73,8 +73,8 @@ impl fmt::Display for Term {
 /// A holder has given up its term for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Given {
-    /// Who is to hold the next one.
+    /// The member that should hold the next term.
     pub to: NodeId,
-    /// By which move the keys went there; none if the receiver has them already.
+    /// The move that transferred the keys, or `None` if the successor already has them.
     pub by_move: Option<MoveId>,
 }

@@ -1,4 +1,4 @@
-//! What the keys of a scope begin with.
+//! The key prefix that defines a scope.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -6,8 +6,7 @@ use core::fmt;
 /// The longest prefix, in bytes.
 pub const MAX_PREFIX_BYTES: usize = 128;
 
-/// What the keys of a scope begin with: 1 to 128 bytes of UTF-8 without white space, control characters, `,` and `=`. Taken as it
-/// is: it is no pattern.
+/// The key prefix of a scope: 1 to 128 bytes of UTF-8 without whitespace, control characters, `,` and `=`. It is literal, not a glob.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix(Arc<str>);
 
@@ -29,7 +28,7 @@ pub enum PrefixFault {
 }
 
 impl Prefix {
-    /// Takes a text for a prefix.
+    /// Validates a string as a prefix.
     ///
     /// # Errors
     /// If the text is empty, is too long or has a forbidden character.
@@ -47,7 +46,7 @@ impl Prefix {
         }
     }
 
-    /// Takes bytes for a prefix.
+    /// Validates bytes as a prefix.
     ///
     /// # Errors
     /// If the bytes are empty, are too long or are not all allowed characters.

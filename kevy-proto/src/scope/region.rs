@@ -14,26 +14,26 @@ const IS_LOADING: u8 = 2;
 const IS_COMPLETE: u8 = 4;
 const HAS_ALL_WRITES: u8 = 8;
 
-/// A member's copy of a *region*: the keys whose longest prefix, of all that the member reports, is this one.
+/// The state of a member's copy of a *region*: the keys for which `prefix` is the longest match among the prefixes that it reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RegionStatus {
-    /// The prefix that this is about.
+    /// The region's key prefix.
     pub prefix: Prefix,
-    /// It is a scope of the sender's table. Otherwise it was one, and is not merged into the enclosing scope yet.
+    /// The prefix is in the sender's `scopes` setting. If false, it was removed, and is not merged into the enclosing scope yet.
     pub is_scope: bool,
     /// The newest generation that the sender knows of.
     pub newest: Generation,
     /// The generation of its complete copy.
     pub complete: Option<Generation>,
-    /// The sender has keys that are no complete copy.
+    /// The sender's copy is incomplete.
     pub is_loading: bool,
-    /// If its copy is current, no follower has a write that it lacks.
+    /// No follower has a write that the sender lacks, provided that the sender's copy is current.
     pub has_all_writes: bool,
 }
 
 impl RegionStatus {
-    /// What is to be said of `copy`.
+    /// Builds the status to announce from the stored state `copy`.
     pub fn new(prefix: Prefix, is_scope: bool, copy: &CopyState) -> Self {
         Self {
             prefix,

@@ -1,4 +1,5 @@
-//! The configured writers with which a member last ran. A scope stays where an operator has moved it, until its entry is edited.
+//! `writers.meta`, which stores the writers that the `scopes` setting named in the member's last run. A scope that an operator has moved
+//! stays with its new writer until its entry in the setting is edited.
 //!
 //! ```text
 //! kevy writers 1
@@ -31,7 +32,7 @@ pub fn encode_writers(writers: &[(Prefix, NodeId)]) -> String {
     seal(&text)
 }
 
-/// Reads that text; none if it is damaged or of another format.
+/// Parses the file. Returns `None` if it is damaged or has an unknown format.
 pub fn decode_writers(file: &[u8]) -> Option<Vec<(Prefix, NodeId)>> {
     let lines = unseal(file, MAX_WRITERS_BYTES)?
         .strip_prefix(TITLE)?
@@ -48,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_read_as_it_was_written_and_not_when_it_is_damaged() {
+    fn the_writers_file_round_trips_and_corruption_is_detected() {
         let writers = [(Prefix::new("app:").unwrap(), NodeId::new("a").unwrap())];
         let mut file = encode_writers(&writers).into_bytes();
         assert_eq!(decode_writers(&file), Some(writers.to_vec()));

@@ -1,8 +1,8 @@
-//! The backup of a group in which the chosen member lacks scopes: each scope comes from a member that has it.
+//! Backs up a group when the contacted member lacks some scopes, by fetching each scope from a member that has it.
 //!
-//! After `REPLCONF rdb-scopes listed`, a member's file begins with an auxiliary field for each scope, which says what the member
-//! had of it at the file's moment. A first, empty file of each member tells whom to ask. The chosen members then send their files
-//! at the same time, and the records of their scopes are copied into one.
+//! After `REPLCONF rdb-scopes listed`, a member's RDB file begins with an auxiliary field for each scope, which says how complete the
+//! member's copy was. Each member is first probed with a file without keys, to choose the sources. The chosen members then send their
+//! files concurrently, and the keys of their scopes are merged into one file.
 
 use super::{Backup, PIECE_BYTES, Stream, connect, server_fault};
 use crate::endpoint::{Endpoint, call, unexpected};
@@ -28,24 +28,24 @@ enum Holding {
     Writer,
 }
 
-/// What a member has of each scope, by prefix. The prefix of the keys under no scope is empty.
+/// The completeness of a member's copy of each scope, by prefix. The empty prefix stands for the keys outside all scopes.
 type Holdings = BTreeMap<Vec<u8>, Holding>;
 
-/// The file of one member, as it arrives.
+/// The RDB file that is being received from one member.
 struct Part {
     server: Endpoint,
     stream: Stream,
     reader: FileReader,
-    /// The bytes that have come, and how many of them belong to items that were read.
+    /// The received bytes. The first `used` of them belong to items that are already parsed.
     bytes: Vec<u8>,
     used: usize,
     version: u16,
     holdings: Holdings,
     libraries: Vec<Vec<u8>>,
-    /// Set once the header is over.
+    /// The current database. It is `None` while the RDB header is being read.
     database: Option<u32>,
     has_ended: bool,
-    /// The scopes that are taken from it.
+    /// The prefixes of the scopes to copy from this member's file.
     wanted: Vec<Vec<u8>>,
 }
 
@@ -77,7 +77,7 @@ pub(super) fn gather(backup: &Backup, out: &mut dyn Write) -> Result<u64, Transf
     Ok(size)
 }
 
-/// Begins the files that hold every scope once. Also returns the function libraries of all members that answer.
+/// Chooses a source member for each scope, and starts the downloads. Also returns the function libraries of all members that answer.
 fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferError> {
     let fault = server_fault(&backup.server);
     let probe = |server: &Endpoint| Part::open(server, backup, &["rdb-filter-only", "functions"]);
@@ -121,7 +121,7 @@ fn open_parts(backup: &Backup) -> Result<(Vec<Part>, Vec<Vec<u8>>), TransferErro
     Ok((parts, libraries(probes)))
 }
 
-/// Libraries are not replicated between these members. Of those with one name, the first member's counts.
+/// Merges the members' function libraries, which are not replicated between them. On a name conflict, the first member's wins.
 fn libraries(probes: Vec<Part>) -> Vec<Vec<u8>> {
     let mut by_name = BTreeMap::new();
     for probe in probes {
@@ -142,7 +142,7 @@ fn libraries(probes: Vec<Part>) -> Vec<Vec<u8>> {
     by_name.into_values().collect()
 }
 
-/// The servers of the group. An embedded member has no port for clients.
+/// The client addresses of the group's members. Embedded members are skipped, because they have no client port.
 fn members(server: &Endpoint) -> io::Result<Vec<Endpoint>> {
     let mut stream = connect(server)?;
     let line = call(&mut stream, &["INFO", "members"])?;
@@ -191,7 +191,7 @@ impl Part {
         Ok(part)
     }
 
-    /// Copies the wanted keys that have come, and receives more.
+    /// Copies the wanted keys from the buffered input to `writer`, and then receives more input.
     fn copy_piece(&mut self, writer: &mut FileWriter) -> io::Result<()> {
         while !self.has_ended {
             if !self.read_item(Some(writer))? {
@@ -216,7 +216,7 @@ impl Part {
         Ok(())
     }
 
-    /// False if the next item has not come completely.
+    /// Parses the next RDB item, and copies it to `writer` if it is a wanted key. Returns false if more input is needed.
     fn read_item(&mut self, writer: Option<&mut FileWriter>) -> io::Result<bool> {
         let mut is_wanted = false;
         match self.reader.next().map_err(io::Error::other)? {
@@ -237,7 +237,7 @@ impl Part {
                     .extend(holding.map(|holding| (value.into_owned(), holding)));
             }
             Step::Item(Item::Key(item)) => {
-                // In byte order, the longest prefix of a key is the last.
+                // The map is sorted bytewise, so the last matching prefix is the longest.
                 let scope = self
                     .holdings
                     .keys()
@@ -246,7 +246,7 @@ impl Part {
             }
             Step::Item(_) => {}
         }
-        // An item includes the expiry time before it.
+        // The raw bytes of a key's record include the expiry opcode that precedes it.
         let end = self.bytes.len() - self.reader.rest().len();
         let record = &self.bytes[std::mem::replace(&mut self.used, end)..end];
         if let Some(writer) = writer.filter(|_| is_wanted) {

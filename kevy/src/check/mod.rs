@@ -1,7 +1,7 @@
-//! `kevy check <dir> [--repair]`: what a data directory holds, and whether it is whole, without starting a server.
+//! `kevy check <dir> [--repair]` lists the contents of a data directory and verifies them, without starting a server.
 //!
-//! Exit code 0 if a server starts with everything that was durable (a torn tail is fine: the next start keeps it aside and
-//! cuts it), 1 if something is damaged or cannot be read. Without `--repair` nothing is changed.
+//! The exit code is 0 if a server would start with all durable data, and 1 if a file is damaged or unreadable. A torn tail is not an
+//! error, since the next start backs it up and truncates it. Nothing is changed without `--repair`.
 
 mod report;
 
@@ -23,10 +23,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// How often progress is told.
+/// The interval between progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a directory cannot be looked at, or not be repaired.
+/// Why a directory cannot be inspected or repaired.
 #[derive(Debug, thiserror::Error)]
 enum CheckError {
     #[error(transparent)]
@@ -68,7 +68,7 @@ impl Check {
     }
 }
 
-/// What there is to tell, and whether a server starts with all of it.
+/// Returns the report, and whether the check (or the repair) succeeded.
 fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckError> {
     if history::is_backup(directory) {
         let (text, is_whole) = history::verify(directory)?;
@@ -92,7 +92,7 @@ fn check(directory: &Path, wants_repair: bool) -> Result<(String, bool), CheckEr
 };
     let inspection = inspect(&mut disk)?;
     text.push_str(&report::describe(&inspection));
-    // No start needs the history, so a repair succeeds without it.
+    // The files kept for `kevy restore` are not needed at startup, so damage to them does not make `--repair` fail.
     if inspection.is_whole()
         && block_on(kevy_log::Disk::list(&mut disk))
             .unwrap_or_default()
@@ -129,7 +129,7 @@ fn inspect(disk: &mut FileDisk) -> Result<Inspection, CheckError> {
     Ok(block_on(inspect_directory(disk, &mut progress))?)
 }
 
-/// Whether there are files of kevy's.
+/// Whether the directory contains any of kevy's data files.
 fn has_data(directory: &Path) -> bool {
     let names = std::fs::read_dir(directory).into_iter().flatten().flatten();
     names
@@ -137,7 +137,7 @@ fn has_data(directory: &Path) -> bool {
         .any(|name| name == LAYOUT_FILE || Files::generation_of(&name).is_some())
 }
 
-/// Cuts what can be cut, and says what is lost and what cannot be mended.
+/// Truncates damaged logs where possible, and appends to `text` which data was lost and which logs could not be repaired.
 fn repair(
     disk: &mut FileDisk,
     inspection: &Inspection,

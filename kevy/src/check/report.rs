@@ -1,4 +1,4 @@
-//! An inspection in words, one line for each file.
+//! Formats the findings of `kevy check`, with one line for each file.
 
 use kevy_node::log::{
     Cut, FileInspection, FileState, Inspection, Leftover, Manifest, ShardInspection,
@@ -10,7 +10,7 @@ use std::fmt::Write;
 /// The maximum number of transactions that a report lists. The rest are only counted.
 const NAMED_TRANSACTIONS: usize = 20;
 
-/// Everything that was found. Writing to a string does not fail, so that results are not looked at.
+/// Formats all findings. The results of `write!` are ignored, because writing to a string cannot fail.
 pub(super) fn describe(inspection: &Inspection) -> String {
     let layout = inspection.layout;
     let logs = match layout.shards {
@@ -31,7 +31,7 @@ pub(super) fn describe(inspection: &Inspection) -> String {
     text
 }
 
-/// The last line: what to do.
+/// The report's last line, with the overall result and advice for the operator.
 pub(super) fn verdict(inspection: &Inspection, wants_repair: bool) -> &'static str {
     let is_torn = |file: &FileInspection| matches!(file.state, FileState::Torn { .. });
     let mut files = inspection.shards.iter().flat_map(|shard| &shard.files);
@@ -48,7 +48,7 @@ pub(super) fn verdict(inspection: &Inspection, wants_repair: bool) -> &'static s
     }
 }
 
-/// What lines about a shard's log begin with. Only directories of earlier releases have more than one log.
+/// The `shard N: ` prefix of report lines. It is empty for a single log; only earlier releases wrote one log per shard.
 pub(super) fn label(inspection: &Inspection, shard: ShardId) -> String {
     match inspection.layout.shards {
         1 => String::new(),
@@ -108,7 +108,7 @@ fn describe_file(text: &mut String, file: &FileInspection) {
     };
 }
 
-/// What the next start rolls back.
+/// Appends the transactions and entries that the next start will roll back.
 pub(super) fn describe_transactions(text: &mut String, inspection: &Inspection) {
     let dropped = &inspection.dropped;
     if !dropped.is_empty() {
@@ -142,7 +142,7 @@ pub(super) fn describe_transactions(text: &mut String, inspection: &Inspection) 
     }
 }
 
-/// The warning of a repair that could not leave a prefix of the history.
+/// The warning for a repair after which the snapshots of `shards` may contain writes newer than the lost ones.
 pub(super) fn describe_later_snapshots(shards: &[ShardId]) -> String {
     if shards.is_empty() {
         return String::new();
@@ -166,7 +166,7 @@ fn kind_of(leftover: Leftover) -> &'static str {
     }
 }
 
-/// What a repair has done.
+/// Describes where a repair truncated the log, how much was lost, and where the removed bytes are kept.
 pub(super) fn describe_cut(inspection: &Inspection, cut: &Cut) -> String {
     let mut text = format!(
         "repaired: {}the log now ends with byte {} of segment {}. Lost: {} bytes, of which {} frames with {} \

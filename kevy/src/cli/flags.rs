@@ -1,5 +1,5 @@
-//! The flags of the settings. clap gets them from the table of directives, as text, so that an impossible value in a flag is
-//! reported together with all other faults.
+//! Generates a command-line flag for each setting. clap passes the values on as text, so that an invalid one
+//! is reported together with all other configuration errors.
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use kevy_node::settings::internal::{Row, rows};
@@ -7,9 +7,9 @@ use kevy_node::settings::kind::Kind;
 use kevy_node::settings::redis;
 use std::ffi::OsString;
 
-/// Stands for every `--tls-*`: they are all refused alike.
+/// The placeholder for any `--tls-*` flag, since all are rejected with the same error.
 const TLS: &str = "tls-*";
-/// The flags that may say that TLS is off.
+/// The TLS flags that are parsed individually, because a value that disables TLS is accepted.
 const TLS_SWITCHES: [&str; 3] = ["tls-port", "tls-replication", "tls-cluster"];
 /// The settings whose flag may be given more than once. The last value counts.
 const REPEATABLE: &[&str] = &[
@@ -37,7 +37,7 @@ const REPEATABLE: &[&str] = &[
 #[derive(Debug)]
 pub(super) struct DirectiveFlags(pub(super) Vec<(&'static str, String)>);
 
-/// The names of a row that are not its own flag.
+/// The Redis names of a setting, excluding one that equals kevy's own flag.
 fn redis_names(row: Row) -> impl Iterator<Item = &'static str> {
     let own = row.flag.map(|flag| flag.trim_start_matches('-'));
     row.names().filter(move |name| Some(*name) != own)
@@ -88,7 +88,7 @@ impl FromArgMatches for DirectiveFlags {
                 .get_many::<String>(id)?
                 .map(String::as_str)
                 .collect();
-            // As in Redis, `--save ""` forgets the points before it.
+            // As in Redis, `--save ""` clears the save points given before it.
             values.drain(
                 ..values
                     .iter()
@@ -116,7 +116,7 @@ impl FromArgMatches for DirectiveFlags {
     }
 }
 
-/// A flag with one value, which stays text: the settings judge it.
+/// Defines a flag with one value. The value is kept as text, and validated later with the other settings.
 fn argument(id: &'static str) -> Arg {
     let name = id.trim_start_matches('-');
     let adds_up = matches!(name, "bind" | "save" | "client-output-buffer-limit");
@@ -128,7 +128,7 @@ fn argument(id: &'static str) -> Arg {
             ArgAction::Set
         })
         .value_name("VALUE")
-        // `--timeout -1` is an impossible value to report with the others, not a flag `-1`.
+        // Treat the `-1` in `--timeout -1` as a value and not as a flag, so that it is reported like any invalid setting.
         .allow_negative_numbers(true)
 }
 
@@ -163,7 +163,7 @@ fn help(row: Row) -> String {
     }
 }
 
-/// `redis-server` also takes a flag with its value as one word: `"--maxmemory 1gb"`.
+/// Splits a single argument such as `"--maxmemory 1gb"`, which `redis-server` accepts, into the flag and its value.
 fn split_flag(word: OsString) -> Vec<OsString> {
     let parts = word.to_str().and_then(|text| text.split_once(' '));
     let Some((flag, value)) =
@@ -178,7 +178,7 @@ fn split_flag(word: OsString) -> Vec<OsString> {
     vec![flag.into(), unquoted.unwrap_or(value).into()]
 }
 
-/// Joins the words of a value as `redis-server` takes them (`--save 60 1`) into one (`--save=60 1`), up to a subcommand.
+/// Rewrites `redis-server`'s multi-word values (`--save 60 1`) as single arguments (`--save=60 1`). Stops at a subcommand.
 pub(super) fn join_values(
     words: impl IntoIterator<Item = OsString>,
     is_subcommand: impl Fn(&str) -> bool,

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 pub(super) fn completions(shell: clap_complete::Shell) -> ExitCode {
-    // Into memory first: the library panics if a write fails.
+    // Generate into a buffer, because `clap_complete` panics if a write fails.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), "kevy", &mut script);
     match io::stdout().write_all(&script) {

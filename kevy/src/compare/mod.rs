@@ -1,7 +1,7 @@
-//! `kevy compare A B`: whether two running servers, of any of kevy, Redis and Valkey, hold the same.
+//! `kevy compare A B` checks whether two running servers (kevy, Redis or Valkey) hold the same data.
 //!
-//! Keys are compared in batches as a scan finds them. One that differs may just have been written, so it is checked again until
-//! it is equal, or has stayed as it is on both sides.
+//! Keys are compared in batches as `SCAN` returns them. A key that differs may just have been written, so it is rechecked until it is
+//! equal, or has stopped changing on both servers.
 
 mod pipeline;
 mod probe;
@@ -16,14 +16,15 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// How many keys may wait for their recheck. Then the scan waits for them.
+/// When this many differing keys have accumulated, the scan pauses to recheck them.
 const SUSPECTS: usize = 10_000;
-/// How many keys are compared side by side.
+/// The number of keys compared in one batch.
 const BATCH_KEYS: usize = 256;
-/// After so many differences the comparison ends. So many keys that keep changing are named.
+/// The comparison stops after this many differences.
 const DIFFERENCES: u64 = 1000;
+/// The maximum number of keys that are listed as "kept changing".
 const NAMED_CHANGING: u64 = 20;
-/// Times to live may differ by `--wait`, since Redis 6 replicates some of them as durations, and by at least this.
+/// The minimum tolerance for TTLs, which is otherwise `--wait`. TTLs drift because Redis 6 replicates some as relative durations.
 const LEAST_SLACK: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,11 +52,11 @@ pub(crate) struct Compare {
     wait: u32,
 }
 
-/// A key that has differed.
+/// A key that differed between the servers, and is waiting to be rechecked.
 struct Suspect {
     key: Bytes,
     mismatch: Mismatch,
-    /// Since when the key has differed in the same way.
+    /// The time at which the current mismatch was first seen.
     since: Instant,
 }
 
@@ -64,7 +65,7 @@ struct Comparison {
     wait: Duration,
     database: u32,
     suspects: Vec<Suspect>,
-    /// How many keys there were to scan on both servers, and how many are scanned.
+    /// The total key count of both servers at the start, for reporting progress.
     expected_keys: u64,
     scanned_keys: u64,
     compared_keys: u64,
@@ -137,7 +138,7 @@ impl Comparison {
             let (mut cursor, mut count) = (Some(0), 1);
             while let Some(at) = cursor.filter(|_| self.differences < DIFFERENCES) {
                 let (next, keys) = self.servers[side].scan(at, count)?;
-                // The names of keys may be long too.
+                // Choose the next `COUNT` so that the `SCAN` reply stays small even with long key names.
                 let longest = keys.iter().map(Bytes::len).fold(1, usize::max);
                 count = (pipeline::PAGE_BYTES / longest).clamp(1, BATCH_KEYS.min(2 * count));
                 for batch in keys.chunks(BATCH_KEYS) {
@@ -159,7 +160,7 @@ impl Comparison {
     fn check(&mut self, keys: &[Bytes], first: &Probe) -> io::Result<()> {
         let mismatches = self.probe(keys, first)?;
         for (key, mismatch) in keys.iter().zip(mismatches) {
-            // A copy, so that it does not keep the scan's reply.
+            // Copy the key, so that it does not keep the whole `SCAN` reply alive.
             let (key, since) = (|| Bytes::copy_from_slice(key), Instant::now());
             self.suspects.extend(mismatch.map(|mismatch| Suspect {
                 key: key(),
@@ -173,11 +174,11 @@ impl Comparison {
         Ok(())
     }
 
-    /// Decides about every suspect.
+    /// Rechecks each differing key until it is equal, has differed unchanged for `--wait`, or has kept changing for twice as long.
     fn recheck(&mut self) -> io::Result<()> {
         self.rechecked_keys += self.suspects.len() as u64;
         let until = Instant::now() + 2 * self.wait;
-        // The first round may see more of a key than the scan's probe did, which is no change.
+        // The first recheck may examine more of a key than the scan did, so a different mismatch then does not mean that the key changed.
         let mut is_first_round = true;
         while !self.suspects.is_empty() {
             std::thread::sleep(RECHECK_INTERVAL);
@@ -222,7 +223,7 @@ impl Comparison {
         Ok(())
     }
 
-    /// Returns how many libraries there are.
+    /// Compares the function libraries, and returns how many there are.
     fn compare_libraries(&mut self) -> io::Result<usize> {
         let until = Instant::now() + self.wait;
         let [first, second]: [BTreeMap<Bytes, Bytes>; 2] = loop {

@@ -1,4 +1,5 @@
-//! Sends the probes of many keys in pipelines of bounded size. A Redis counts waiting replies towards `maxmemory`, and evicts keys for them.
+//! Sends the requests for many keys in pipelines of bounded size, because Redis counts buffered replies
+//! towards `maxmemory` and would evict keys.
 
 use super::probe::{ELEMENTS, Mismatch, Probe, STRING_BYTES, Shape};
 use super::server::Server;
@@ -10,22 +11,22 @@ use std::time::Duration;
 
 /// How many bytes of requests and replies one pipeline may have on a server, by estimate.
 const PIPELINE_BYTES: usize = 512 * 1024;
-/// How long a reply with a part of a large value should be. It has at least one element.
+/// The target size of a reply with one page of a large value. A page always has at least one element.
 pub(super) const PAGE_BYTES: usize = PIPELINE_BYTES / 2;
-/// How much longer than a compact value its reply may be.
+/// The factor by which a reply may be larger than the compactly encoded value in memory.
 const EXPANSION: usize = 4;
-/// The estimate for a reply that holds nothing of a value.
+/// The estimated size of a reply that contains no value data.
 const SHORT_REPLY_BYTES: usize = 128;
 
-/// What is known of a key that is being compared.
+/// The comparison state of one key.
 #[derive(Clone, Debug, Default)]
 struct Progress {
     mismatch: Option<Mismatch>,
-    /// Only this server has the key, as a hash. That is no difference if all of its fields have expired.
+    /// The only server that has the key, if it is a hash. The servers still match if all of its fields have expired.
     only_on: Option<usize>,
-    /// The size of the larger value; `None` if a server does not tell.
+    /// The larger of the value's sizes on the two servers, or `None` if a server refuses to report it.
     bytes: Option<usize>,
-    /// How many elements to ask for next, and at most.
+    /// The number of elements to request next. It never exceeds `longest_page`.
     page: usize,
     longest_page: usize,
 }
@@ -73,12 +74,12 @@ pub(super) fn run(
 }
 
 impl Progress {
-    /// The size of a value that is short enough to be read beside others.
+    /// The value's size, if it is small enough to share a pipeline with other values.
     fn small_bytes(&self) -> Option<usize> {
         self.bytes.filter(|bytes| *bytes <= PAGE_BYTES / EXPANSION)
     }
 
-    /// A part of a large collection fills a pipeline, because its elements may be of any size.
+    /// Estimates the size of the reply. A page of a large collection counts as a whole pipeline, because its elements may be of any size.
     fn reply_bytes(&self, probe: &Probe) -> usize {
         let value_bytes = if matches!(probe, Probe::String(_)) {
             self.bytes.unwrap_or(STRING_BYTES).min(STRING_BYTES)
@@ -91,7 +92,7 @@ impl Progress {
         SHORT_REPLY_BYTES + value_bytes
     }
 
-    /// Takes the replies to a probe that asked for `page` elements. Returns the probes that follow from them.
+    /// Processes the replies to a probe that requested `page` elements, and returns the probes to send next.
     fn take(
         &mut self,
         probe: &Probe,
@@ -135,14 +136,15 @@ impl Progress {
     }
 }
 
-/// How many elements of this size fit into a page. It is a power of two, so that a recheck asks for the same pages although estimates vary.
+/// The number of elements of this size per page. It is rounded to a power of two, so that a recheck requests
+/// the same pages even if the size estimate varies.
 fn page_of(element_bytes: usize) -> usize {
     1 << (PAGE_BYTES / element_bytes.max(1))
         .clamp(1, ELEMENTS)
         .ilog2()
 }
 
-/// The greatest of the numbers, unless a server has refused to tell. A missing key counts as 0.
+/// The largest integer reply, or `None` if a server replied with an error. A missing key counts as 0.
 fn greatest(replies: &[Reply]) -> Option<usize> {
     replies.iter().try_fold(0, |greatest: usize, reply| {
         if let Reply::Integer(number) = reply {
@@ -165,7 +167,7 @@ fn longest_string(reply: &Reply) -> usize {
 mod tests {
     use super::*;
 
-    /// A list whose sizes and lengths the two servers have told.
+    /// Builds the state of a list key after both servers have reported its size and length.
     fn measured(sizes: &[Reply; 2], length: i64) -> Progress {
         let mut key = Progress::default();
         let next = key.take(&Probe::Size(Shape::List), 0, sizes, Duration::ZERO);
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_size_pages_grow_from_one_element_and_shrink_at_a_long_one() {
+    fn without_memory_usage_the_page_size_doubles_from_one_and_shrinks_after_a_long_element() {
         let mut key = measured(&[Reply::Error("NOPERM".into()), Reply::Integer(9)], 100);
         let mut pages = vec![key.page];
         for bytes in [10, 10, 10, PAGE_BYTES / 2] {

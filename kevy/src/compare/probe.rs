@@ -1,5 +1,5 @@
-//! How one key is compared: by requests that both servers must answer alike. Each reply of the first says what to ask next, and covers
-//! a bounded part of the value.
+//! Compares one key by *probes*: requests that both servers must answer identically. Each covers a bounded part of the value, and the
+//! first server's reply determines the next.
 
 use super::server::{self, Server, field, is_unknown_command, items, text};
 use crate::endpoint::unexpected;
@@ -11,10 +11,11 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How much of a value is asked for at a time, at most. A `HyperLogLog` is shorter than that.
+/// The maximum number of elements that one request reads.
 pub(super) const ELEMENTS: usize = 256;
+/// The maximum number of bytes that one `GETRANGE` reads. A `HyperLogLog` fits in one request.
 pub(super) const STRING_BYTES: usize = 64 * 1024;
-/// How many elements, or nodes of a list or a stream, Redis looks at to tell a value's size. A small value has fewer.
+/// The `SAMPLES` argument of `MEMORY USAGE`. It is large enough to cover all elements or nodes of a small value.
 const SAMPLES: usize = 4096;
 /// Errors that only say that a key has changed since the last request.
 const CHANGED: [&str; 3] = ["WRONGTYPE", "NOGROUP", "ERR no such key"];
@@ -25,7 +26,7 @@ pub(super) enum Probe {
     Type,
     /// Checks whether a key of the second server exists on the first, whose scan has then already compared it.
     Origin,
-    /// The bytes and the elements of a value. They are not compared, but decide how much is asked for at a time.
+    /// The value's size in bytes (for `Count`, in elements). Neither is compared; they only determine the page size.
     Size(Shape),
     Count(Shape),
     Deadline,
@@ -37,7 +38,7 @@ pub(super) enum Probe {
     String(usize),
     List(usize),
     SortedSet(usize),
-    /// The next names of a hash or a set, which only one server is asked for.
+    /// The next page of `HSCAN` or `SSCAN`, which is sent only to the server `side`.
     Scan {
         side: usize,
         is_hash: bool,
@@ -65,7 +66,7 @@ pub(super) enum Shape {
     Set,
     Hash,
     Stream,
-    /// A type that kevy does not have, on two other servers.
+    /// A type that kevy does not support, which can occur when neither server is kevy.
     Other,
 }
 
@@ -73,7 +74,7 @@ pub(super) enum Shape {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mismatch {
     what: &'static str,
-    /// Which server has it, if only one does.
+    /// The index of the server that has the key, if only one does.
     pub(super) only_on: Option<usize>,
     /// A hash of both replies.
     digest: u64,
@@ -120,7 +121,7 @@ impl Probe {
             )
     }
 
-    /// The probes that stand in for this one if a server is too old for it.
+    /// Replaces this probe with equivalent ones if either server is too old for its command.
     pub(super) fn suited_to(self, servers: &[Server; 2]) -> Vec<Self> {
         if matches!(self, Self::Deadline) && !servers.iter().all(|server| server.has_pexpiretime) {
             vec![Self::TimeToLive]
@@ -133,7 +134,7 @@ impl Probe {
         }
     }
 
-    /// `page` is the number of elements for a probe that [is paged](Self::is_paged).
+    /// Builds the probe's command. `page` is the number of elements to request if the probe [is paged](Self::is_paged).
     pub(super) fn request(&self, key: &Bytes, page: usize) -> Vec<Bytes> {
         let range = |from: usize, count: usize| format!("{from} {}", from + count - 1);
         let (command, words, names): (&str, String, &[Bytes]) = match self {
@@ -181,7 +182,7 @@ impl Probe {
         request
     }
 
-    /// The reply, without what may differ between a primary and its replica.
+    /// Reads the reply, and strips details that may legitimately differ between a primary and its replica.
     pub(super) fn read(&self, server: &mut Server) -> io::Result<Reply> {
         let reply = server.read()?;
         let pick = |reply: &Reply, names: &[&str]| {
@@ -202,11 +203,11 @@ impl Probe {
             )
         };
         Ok(match (self, &reply) {
-            // Fields of such a server have no deadlines.
+            // On a server without `HPEXPIRETIME`, no field has a TTL.
             (Self::FieldDeadlines(names), _) if is_unknown_command(&reply) => {
                 Reply::Array(vec![Reply::Integer(-1); names.len()])
             }
-            // A server may forbid `MEMORY`. Its values are then read more cautiously.
+            // A server may forbid `MEMORY USAGE`. Its values are then read in pages that start at one element.
             (Self::Size(_), _) => reply,
             (_, Reply::Error(error))
                 if CHANGED
@@ -225,6 +226,7 @@ impl Probe {
             }),
             (Self::String(0), Reply::Bulk(bytes)) => registers(bytes).unwrap_or(reply),
             (Self::SortedSet(_), _) => each(&|at, item| match double::parse(&text(item)) {
+                // Compare scores as numbers, since servers format them differently. Adding 0.0 turns -0.0 into 0.0.
                 Some(score) if at % 2 == 1 => Reply::Double(score + 0.0),
                 Some(_) | None => item.clone(),
             }),
@@ -240,7 +242,7 @@ impl Probe {
             (Self::Groups, _) => {
                 each(&|_, group| pick(group, &["name", "last-delivered-id", "pending"]))
             }
-            // Redis does not replicate that an entry was read again, so its time and its count of deliveries are left out.
+            // Redis does not replicate redeliveries, so the idle time and the delivery count are ignored.
             (Self::Pending(..), _) => {
                 each(&|_, entry| Reply::Array(items(entry).iter().take(2).cloned().collect()))
             }
@@ -248,7 +250,7 @@ impl Probe {
         })
     }
 
-    /// Times to live count as equal within `slack`.
+    /// Compares the two servers' replies to this probe. TTLs may differ by up to `slack`.
     pub(super) fn compare(
         &self,
         first: &Reply,
@@ -275,7 +277,7 @@ impl Probe {
             Self::Pending(..) => ("the pending entries are", None),
         };
         let (mut hasher, mut bytes) = (DefaultHasher::new(), BytesMut::new());
-        // A time to live differs at each reading, which is no change of the key.
+        // Leave TTLs out of the digest: they differ at each reading, which would make the key appear to keep changing.
         if !matches!(self, Self::TimeToLive) {
             first.encode(&mut bytes);
             second.encode(&mut bytes);
@@ -305,7 +307,7 @@ impl Probe {
         }
     }
 
-    /// What to ask after the reply of the first server that was asked, for `page` elements.
+    /// Returns the follow-up probes, given the first server's `reply` to a request for `page` elements.
     pub(super) fn next(&self, reply: &Reply, page: usize) -> Vec<Self> {
         let all = items(reply);
         let behind_last = || id_behind(all.get(page.checked_sub(1)?)?);
@@ -409,7 +411,7 @@ impl Shape {
         }
     }
 
-    /// The first probes of a value and its deadline.
+    /// The probes that start comparing a value of this type and its expiry time.
     fn probes(self) -> Vec<Probe> {
         let scan = |side| Probe::Scan {
             side,
@@ -421,7 +423,8 @@ impl Shape {
             Self::List => vec![Probe::List(0)],
             Self::SortedSet => vec![Probe::SortedSet(0)],
             Self::Set => vec![Probe::Cardinality, scan(0)],
-            // The `HLEN` of Redis and Valkey counts fields that have expired, so only a scan shows what the second server has in addition.
+            // Scan both servers to find extra fields on either. `HLEN` cannot be used, because Redis and
+            // Valkey count expired fields in it.
             Self::Hash => vec![scan(0), scan(1)],
             Self::Stream => vec![
                 Probe::StreamCounters,
@@ -446,7 +449,7 @@ fn id_behind(entry: &Reply) -> Option<String> {
     })
 }
 
-/// The registers of a `HyperLogLog`. Its bytes also depend on the settings, and on whether it was counted.
+/// Decodes a `HyperLogLog` into its registers. The raw bytes are not comparable: they depend on the encoding and the cached cardinality.
 fn registers(bytes: &[u8]) -> Option<Reply> {
     hyperloglog::encoding(bytes).filter(|_| bytes.len() < STRING_BYTES)?;
     let mut registers = vec![0; hyperloglog::REGISTERS];

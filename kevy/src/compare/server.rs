@@ -1,4 +1,4 @@
-//! One of the two servers: requests are sent in pipelines, and replies read one at a time.
+//! A blocking connection to one of the compared servers. Requests are pipelined, and replies are read one at a time.
 
 use crate::endpoint::{Connection, Endpoint, unexpected};
 use crate::info::Info;
@@ -20,7 +20,7 @@ pub(super) struct Server {
     output: BytesMut,
     input: BytesMut,
     piece: Box<[u8]>,
-    /// These commands came with Redis 7.0 and 6.2.
+    /// Whether the server supports these commands, which were added in Redis 7.0 and 6.2 respectively.
     pub(super) has_pexpiretime: bool,
     pub(super) has_smismember: bool,
 }
@@ -62,7 +62,7 @@ impl Server {
                 server.fault("it refuses the password: check REDISCLI_AUTH and --user")
             })?;
         }
-        // Reads would otherwise count as use, and change which keys are evicted. Redis before 7.2 refuses this.
+        // Keep these reads from updating LRU and LFU data, which would affect eviction. Redis before 7.2 replies with an error.
         server.ask(&[b"CLIENT", b"NO-TOUCH", b"ON"])?;
         server.has_pexpiretime = !is_unknown_command(&server.ask(&[b"PEXPIRETIME", b""])?);
         server.has_smismember = !is_unknown_command(&server.ask(&[b"SMISMEMBER", b"", b""])?);
@@ -110,7 +110,7 @@ impl Server {
         self.read()
     }
 
-    /// One request, which must succeed.
+    /// Sends one request, and fails on an error reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> io::Result<Reply> {
         let reply = self.ask(words)?;
         self.success(words, reply)
@@ -132,7 +132,7 @@ impl Server {
         Ok(info)
     }
 
-    /// The next cursor, and some keys.
+    /// Runs one `SCAN` step, and returns the next cursor and the keys.
     pub(super) fn scan(&mut self, cursor: u64, count: usize) -> io::Result<(u64, Vec<Bytes>)> {
         let reply = self.call(&[
             b"SCAN",
@@ -179,7 +179,7 @@ pub(super) fn items(reply: &Reply) -> &[Reply] {
     }
 }
 
-/// A value in an array of names and values.
+/// Looks up `name` in a flat array of name-value pairs.
 pub(super) fn field<'a>(reply: &'a Reply, name: &str) -> &'a Reply {
     let mut pairs = items(reply).as_chunks().0.iter();
     pairs

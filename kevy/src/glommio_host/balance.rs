@@ -1,4 +1,4 @@
-//! Carries connections between the shards that accept, and counts them.
+//! Distributes connections among the shards that accept clients, and counts each shard's clients.
 //!
 //! The kernel picks a listener by a hash of the addresses, and a Unix socket has one listener. So the shard that accepts a connection
 //! hands it to the active shard with the fewest clients, before anything is read. Connections that move later take the same way.
@@ -9,10 +9,10 @@ use kevy_node::host::Slot;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many connections may wait for one shard. Further ones stay where they are.
+/// The capacity of a shard's inbox. When it is full, a connection stays on its current shard.
 const MAX_WAITING: usize = 1024;
 
-/// One shard's view of all that accept. `C` is a connection.
+/// One shard's handle to the connection inboxes of all accepting shards. `C` is the connection type.
 pub(crate) struct Balancer<C> {
     own: usize,
     /// The number of shards, counted from shard 0, that get connections.
@@ -29,7 +29,7 @@ struct Inbox<C> {
     bell: Bell,
 }
 
-/// The free slots of a shard. Another shard takes one for a connection that it moves there.
+/// Allocates indexes in a shard's connection table. It is shared, so that another shard can reserve one for a connection that it moves.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots(Arc<Mutex<(Vec<Slot>, u32)>>);
 
@@ -51,7 +51,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A connection's place among the clients of a shard.
+/// A guard that counts a connection among a shard's clients until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Assigned(Arc<AtomicUsize>);
 
@@ -69,7 +69,7 @@ impl<C> Inbox<C> {
 }
 
 impl<C> Balancer<C> {
-    /// Creates a balancer for each of the shards that these bells wake.
+    /// Creates one balancer per shard. `bells` has each shard's wake-up handle.
     pub(crate) fn for_shards(bells: impl Iterator<Item = Bell>) -> Vec<Self> {
         let inbox = |bell| Inbox {
             clients: Arc::default(),
@@ -108,14 +108,14 @@ impl<C> Balancer<C> {
         self.shards[shard].clients.load(Ordering::Relaxed)
     }
 
-    /// The target with the fewest clients. Among equals it is this shard or the next.
+    /// The active shard with the fewest clients. Ties go to this shard, and then to the following ones.
     pub(super) fn emptiest(&self) -> usize {
         let targets = (self.own..self.own + self.targets).map(|shard| shard % self.targets);
         let emptiest = targets.min_by_key(|shard| self.clients(*shard));
         emptiest.expect("there is always a target")
     }
 
-    /// Hands `connection` to the target with the fewest clients. It comes back if that is this shard.
+    /// Sends `connection` to the active shard with the fewest clients. Returns it if that is this shard, or if that shard's inbox is full.
     pub(crate) fn place(&self, connection: C) -> Option<(C, Assigned)> {
         let (to, mut kept) = (self.emptiest(), Some(connection));
         if to != self.own {
@@ -124,7 +124,7 @@ impl<C> Balancer<C> {
         kept.map(|connection| (connection, self.shards[self.own].assign()))
     }
 
-    /// Hands what `connection` returns to another shard. It is not called if too many wait for that shard.
+    /// Queues the result of `connection` for shard `to`, and wakes that shard. The closure is not called if the inbox is full.
     pub(super) fn send(&self, to: usize, connection: impl FnOnce() -> Option<C>) {
         let inbox = &self.shards[to];
         let mut waiting = lock(&inbox.waiting);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_go_to_the_shard_with_the_fewest() {
+    fn connections_go_to_the_shard_with_the_fewest_clients() {
         let all = balancers(16);
         let kept: Vec<_> = (0..32).filter_map(|number| all[0].place(number)).collect();
         let mut taken: Vec<_> = all.iter().map(Balancer::take).collect();

@@ -1,4 +1,4 @@
-//! The clocks of the machine.
+//! The operating system's monotonic and wall clocks.
 
 use kevy_node::host::Clock;
 use kevy_proto::time::{Instant, Now, UnixMillis};
@@ -6,12 +6,10 @@ use rustix::time::{ClockId, clock_gettime};
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
-/// What every monotonic reading of this process is counted from, so that they all compare: those that begin a turn with
-/// those in the midst of it, and those of different shards.
+/// The origin of all monotonic readings in this process, so that any two are comparable, even across shards.
 static ORIGIN: LazyLock<Duration> = LazyLock::new(since_boot);
 
-/// Time since the machine was started, also while it slept: a node that wakes up must find its
-/// lease expired.
+/// The time since boot, including suspend, so that a node that resumes sees that its lease has expired.
 fn since_boot() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
     // The casts are lossless: neither field is negative, and the nanoseconds are below one second.
@@ -25,7 +23,7 @@ pub(crate) struct HostClock {
 }
 
 impl HostClock {
-    /// A clock that starts now.
+    /// Creates a clock on the process-wide origin, which the first use sets.
     pub(crate) fn start() -> Self {
         Self { start: *ORIGIN }
     }
@@ -74,7 +72,7 @@ mod tests {
         let origin = HostClock::start().monotonic();
         assert!(origin >= second.monotonic, "another start, the same scale");
         assert!(HostClock::read_now() >= origin, "within a turn, too");
-        // 2020-01-01: any machine this runs on is past that.
+        // The constant is 2020-01-01, which any correctly set clock is past.
         assert!(first.unix.0 > 1_577_836_800_000);
     }
 }

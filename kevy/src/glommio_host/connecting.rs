@@ -1,10 +1,8 @@
-//! Connections that a shard asks for ([`Transport::connect`](kevy_node::host::Transport::connect)), until they are made.
+//! Establishes a shard's outgoing connections ([`Transport::connect`](kevy_node::host::Transport::connect)) without blocking it.
 //!
-//! The system's lookup of names blocks, so each has a thread of its own for as long as it lasts. If
-//! it fails or is slow, the name's [last good addresses](kevy_replicate::names) stand in. Addresses
-//! are tried one after the other, without blocking; the shard's poller says when one has succeeded
-//! or failed. One that is silent makes way for the others, and is tried again after them with twice
-//! the timeout.
+//! DNS lookups block, so each runs on its own thread. If one fails or is slow, the name's [last good addresses](kevy_replicate::names) are
+//! used. Addresses are tried in turn with non-blocking connects, whose results the shard's poller reports. An address that times out is
+//! retried after the others, with twice the timeout.
 
 use super::listener::set_tcp_options;
 use super::mesh::Bell;
@@ -22,7 +20,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-/// Threads that look up names for one shard, those included that nobody waits for any more.
+/// The maximum number of DNS lookup threads per shard, including those whose result is no longer needed.
 const MAX_LOOKUPS: usize = MAX_CONNECTS;
 
 /// The timeout of the first attempt at an address while the host has further addresses to try. It is short, because a
@@ -38,9 +36,9 @@ struct Attempt {
     until: Instant,
     /// When the current address is abandoned for the next. It is never later than `until`.
     due: Instant,
-    /// How long that address was given.
+    /// The timeout for the current address.
     patience: Duration,
-    /// What is tried at the moment; none: the name is being looked up.
+    /// The address being tried and its socket, or `None` during the DNS lookup.
     trying: Option<(SocketAddr, Socket)>,
     /// Addresses that are still to be tried, each with its timeout.
     untried: VecDeque<(SocketAddr, Duration)>,
@@ -63,7 +61,7 @@ impl Attempt {
         }
     }
 
-    /// These addresses are tried if the lookup is slow.
+    /// Sets the fallback addresses to try if the DNS lookup is slow.
     fn stand_by(&mut self, addresses: Vec<SocketAddr>) {
         self.untried = addresses
             .into_iter()
@@ -73,31 +71,31 @@ impl Attempt {
     }
 }
 
-/// A connection that was made. Its socket is registered with the poller as its slot.
+/// An established outgoing connection. Its socket is already registered with the poller, with its slot as the token.
 #[derive(Debug)]
 pub(crate) struct Made {
     /// The number that the shard gave its connect request.
     pub(crate) number: u64,
-    /// Does not block, and has the options of client connections.
+    /// The non-blocking socket, with the same TCP options as client connections.
     pub(crate) socket: Socket,
-    /// The other side.
+    /// The remote address.
     pub(crate) peer: SocketAddr,
-    /// Our side.
+    /// The local address.
     pub(crate) local: SocketAddr,
 }
 
-/// A connection that was not made.
+/// A failed connection attempt.
 #[derive(Debug)]
 pub(crate) struct Failed {
     /// The number that the shard gave its connect request.
     pub(crate) number: u64,
-    /// The slot that is free again; none if it was refused one.
+    /// The connection-table slot to free, or `None` if the attempt holds none.
     pub(crate) slot: Option<Slot>,
     /// Why the connection failed.
     pub(crate) reason: String,
 }
 
-/// The addresses of a name, for the attempt at a slot with a number.
+/// The result of a DNS lookup, with the slot and the request number of the attempt that started it.
 type Found = (Slot, u64, io::Result<Vec<SocketAddr>>);
 
 /// All connections that one shard is making.
@@ -107,7 +105,7 @@ pub(crate) struct Connecting {
     found: (Sender<Found>, Receiver<Found>),
     bell: Bell,
     keepalive_seconds: u32,
-    /// Held by each lookup, too, so that they are counted.
+    /// Each lookup thread holds a clone, so the reference count tracks the running lookups.
     lookups: Arc<()>,
 }
 
@@ -124,12 +122,12 @@ impl Connecting {
         }
     }
 
-    /// Whether there is nothing to wait for and nothing to tell.
+    /// Whether there are no pending attempts and no unreported failures.
     pub(crate) fn is_idle(&self) -> bool {
         self.attempts.is_empty() && self.failed.is_empty()
     }
 
-    /// Whether another connection may be asked for.
+    /// Whether another connection attempt may start.
     pub(crate) fn has_room(&self) -> bool {
         self.attempts.len() < MAX_CONNECTS
     }
@@ -139,7 +137,7 @@ impl Connecting {
         self.attempts.iter().map(|attempt| attempt.due).min()
     }
 
-    /// Notes that the connection `number` is not even tried.
+    /// Fails the connect request `number` immediately.
     pub(crate) fn refuse(&mut self, number: u64, reason: &str) {
         self.failed.push(Failed {
             number,
@@ -148,7 +146,7 @@ impl Connecting {
         });
     }
 
-    /// Begins to connect to `address`, to be at `slot`.
+    /// Starts connecting to `address`. On success the connection will occupy `slot`.
     pub(crate) fn begin(&mut self, number: u64, address: &str, slot: Slot, registry: &Registry) {
         let mut attempt = Attempt::new(number, address, slot);
         if let Ok(address) = address.parse() {
@@ -169,7 +167,7 @@ impl Connecting {
         }
     }
 
-    /// Looks after lookups that have ended and attempts that take too long; gives what has failed since the last time.
+    /// Handles finished DNS lookups and expired timeouts. Returns the attempts that have failed since the last call.
     pub(crate) fn advance(&mut self, registry: &Registry) -> impl Iterator<Item = Failed> + '_ {
         while let Ok((slot, number, found)) = self.found.1.try_recv() {
             let is_it = |attempt: &Attempt| attempt.slot == slot && attempt.number == number;
@@ -252,7 +250,7 @@ impl Connecting {
         }
     }
 
-    /// Tries the next address; without any it has failed.
+    /// Starts connecting to the next address, or fails the attempt if none is left.
     fn try_next(&mut self, mut attempt: Attempt, registry: &Registry) {
         while let Some((address, patience)) = attempt.untried.pop_front() {
             attempt.reason = format!("{address}: connection timed out");
@@ -308,7 +306,7 @@ fn split(address: &str) -> Option<(&str, u16)> {
     host_is_plausible.then_some((host, port.parse().ok()?))
 }
 
-/// A socket that connects to `address`, registered as `slot`.
+/// Starts a non-blocking connect to `address`, and registers the socket with `slot` as its token.
 fn open(
     address: SocketAddr,
     slot: Slot,
@@ -367,14 +365,14 @@ mod tests {
         (socket.local_addr().unwrap().as_socket().unwrap(), socket)
     }
 
-    /// An address that answers no connect: its backlog is full.
+    /// Returns an address at which connects hang, because its listen backlog is full.
     fn silent() -> (SocketAddr, (Socket, TcpStream)) {
         let (address, socket) = refusing();
         socket.listen(0).unwrap();
         (address, (socket, TcpStream::connect(address).unwrap()))
     }
 
-    /// Connects to a name that has these addresses; gives the peer, or the reason.
+    /// Connects as if a name had resolved to `addresses`. Returns the peer's address or the error text.
     fn connect(addresses: Vec<SocketAddr>) -> Result<SocketAddr, String> {
         connect_after(|connecting, attempt, registry| {
             connecting.take_addresses(attempt, Ok(addresses), registry);
@@ -405,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_address_leaves_time_for_the_next() {
+    fn the_next_address_is_tried_when_a_connect_hangs() {
         let (silent, _kept) = silent();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let answering = listener.local_addr().unwrap();

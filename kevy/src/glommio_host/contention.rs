@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The kernel's scheduling statistics of the calling thread.
 const SCHEDSTAT: &str = "/proc/thread-self/schedstat";
-/// How often the count is read, at most: reading takes a microsecond or two.
+/// The minimum interval between reads of `schedstat`, each of which takes a microsecond or two.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(2);
 /// The sampling interval under lasting contention.
 const LASTING_INTERVAL: Duration = Duration::from_millis(20);
@@ -18,9 +18,10 @@ const LASTING_INTERVAL: Duration = Duration::from_millis(20);
 const SAMPLE_AGE: Duration = Duration::from_millis(50);
 /// The core counts as contended if the thread waits for it for more than 1/N of the time, for this N.
 const CONTENDED_ONE_IN: u64 = 10;
-/// How long the core then counts as contended, at first and at most.
+/// The initial and the maximum time for which one contended sample marks the core as contended.
 const HOLD: (Duration, Duration) = (Duration::from_millis(16), Duration::from_millis(512));
-/// The hold after four contended samples in short succession. Fewer may be a passing task of the kernel.
+/// Contention is considered lasting once the hold time has doubled to this, after four contended samples in
+/// quick succession. Fewer may be caused by a short kernel task.
 const LASTING_HOLD: Duration = Duration::from_millis(256);
 
 /// Watches one thread's core. To be used on that thread only. Times are nanoseconds on the caller's monotonic clock.
@@ -34,7 +35,7 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
-    /// Watches the calling thread. Where the kernel does not count, no core is ever contended.
+    /// Watches the calling thread. If the kernel provides no `schedstat`, contention is never reported.
     pub(crate) fn of_this_thread() -> Self {
         Self {
             counts: File::open(SCHEDSTAT).ok(),

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The connections of clients of the whole process, counted.
+/// The process-wide count of client connections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectionCount(Arc<AtomicUsize>);
 
 impl ConnectionCount {
-    /// How many there are now.
     #[cfg(test)]
     pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
@@ -20,7 +19,7 @@ impl ConnectionCount {
     }
 }
 
-/// One connection's place in the [`ConnectionCount`].
+/// A guard that counts one connection in the [`ConnectionCount`] until it is dropped.
 #[derive(Debug)]
 pub(super) struct Counted(Arc<AtomicUsize>);
 

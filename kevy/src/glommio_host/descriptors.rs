@@ -1,4 +1,4 @@
-//! Keeps descriptors for the log and for peers, however many connections arrive.
+//! Reserves file descriptors for the log and for peers, however many clients connect.
 //!
 //! The kernel hands out the lowest free number. So refusing connections whose number is near `RLIMIT_NOFILE` reserves the rest,
 //! without a count that inherited descriptors or a changed limit could make wrong.
@@ -26,7 +26,7 @@ impl Reserve {
         }
     }
 
-    /// The lowest descriptor that a connection through `door` may not keep.
+    /// A connection of the kind `door` is rejected if its descriptor number is at or above this value.
     pub(crate) fn ceiling(self, door: ConnectionKind) -> u64 {
         let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         limit.saturating_sub(self.files + self.peers * u64::from(door.is_for_clients()))

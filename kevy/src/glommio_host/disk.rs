@@ -1,8 +1,7 @@
-//! The files of the data directory while a shard is at work, through glommio: reads, writes and syncs go through the
-//! executor's ring, so the shard serves clients meanwhile.
+//! A running shard's file I/O through glommio. Reads, writes and syncs use `io_uring`, so the shard keeps serving clients.
 //!
-//! Each operation is a task of the executor. Files stay open between operations. What `io_uring` (or glommio) has no
-//! operation for, cutting and listing, is rare and short and done by std calls.
+//! Each operation is an executor task, and files stay open between operations. Truncating and listing, which
+//! glommio does not offer, are rare and short, and use `std::fs`.
 
 use super::executor::Outstanding;
 use super::segment::OpenSegment;
@@ -24,7 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-/// How much is read or written by one operation of the ring.
+/// The maximum size of one `io_uring` read or write.
 const CHUNK_BYTES: usize = 2 << 20;
 /// How many files stay open.
 const OPEN_FILES: usize = 8;
@@ -59,7 +58,7 @@ struct Done {
 }
 
 impl GlommioDisk {
-    /// The files of `directory`, which exists. Operations are counted in the shard's `outstanding`.
+    /// Accesses the files in `directory`, which must exist. Running operations are counted in `outstanding`.
     pub(crate) fn new(
         directory: &Path,
         segment: Arc<OpenSegment>,
@@ -77,7 +76,7 @@ impl GlommioDisk {
         }
     }
 
-    /// Begins an operation; its end is collected with [`GlommioDisk::collect`].
+    /// Starts an operation. [`GlommioDisk::collect`] delivers its result.
     pub(crate) fn start(&self, operation: DiskOperation) {
         if let Some(written) = self
             .shared
@@ -105,7 +104,7 @@ impl GlommioDisk {
         self.spawn(task, async move { shared.perform(file, action).await });
     }
 
-    /// Begins an uncached operation for the scrub, on the executor's thread for blocking calls.
+    /// Starts an operation that bypasses the page cache, for the background checksum scrub. It runs on glommio's blocking thread.
     pub(crate) fn start_uncached(&self, DiskOperation { task, file, action }: DiskOperation) {
         let directory = self.shared.directory.clone();
         let work = move || uncached::perform(&directory, &file, action);
@@ -127,13 +126,13 @@ impl GlommioDisk {
         .detach();
     }
 
-    /// Lets go of the files that are kept open, so that removing them frees their space.
+    /// Closes all cached file handles, so that deleting the files frees their space.
     pub(crate) fn close_all(&self) {
         self.shared.segment.close_any();
         self.shared.open.borrow_mut().clear();
     }
 
-    /// Appends the ends of operations to `events`.
+    /// Appends the results of completed operations to `events`.
     pub(crate) fn collect(&self, events: &mut Vec<Event>) {
         let mut done = self.shared.done.borrow_mut();
         if !done.events.is_empty() {
@@ -146,7 +145,7 @@ impl GlommioDisk {
         self.more_ends_than(0).await;
     }
 
-    /// Ready once an operation ends that is under way now.
+    /// Resolves at the next completion, ignoring results that are already queued.
     pub(crate) async fn next_end(&self) {
         let known = self.shared.done.borrow().events.len();
         self.more_ends_than(known).await;
@@ -202,7 +201,7 @@ impl Shared {
         };
         let mut files = self.open.borrow_mut();
         if let Some((_, kind)) = name.rsplit_once('.') {
-            // A new segment or snapshot ends the work on earlier ones.
+            // Opening a new segment or snapshot means that the earlier ones are finished, so close the files with the same extension.
             files.retain(|other, open| open.is_new || !other.ends_with(kind));
         }
         if files.len() >= OPEN_FILES {
@@ -304,7 +303,7 @@ impl Shared {
     }
 }
 
-/// glommio has no way to open a buffered file for writing without emptying it.
+/// Opens an existing file for writing. `BufferedFile::create` would truncate it, and `BufferedFile::open` is read-only.
 async fn open_for_writing(path: &Path) -> io::Result<BufferedFile> {
     let file = glommio::io::OpenOptions::new()
         .write(true)
@@ -346,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_written_replaced_read_cut_and_removed() {
+    fn files_are_written_replaced_read_truncated_and_removed() {
         in_directory(async |path: &Path| {
             let disk = GlommioDisk::new(path, Arc::default(), Outstanding::default()).shared;
             let large: Bytes = (0..3_000_000_u32).map(|byte| byte as u8).collect();
@@ -416,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_log_write_ends_at_once_beside_a_sync() {
+    fn a_large_log_write_completes_without_waiting_for_a_pending_sync() {
         in_directory(async |path: &Path| {
             std::fs::write(path.join("log"), b"").unwrap();
             let outstanding = Outstanding::default();

@@ -1,4 +1,4 @@
-//! The files of the data directory where glommio cannot run: a thread for each shard does one operation after the other.
+//! File I/O for systems on which glommio cannot run. Each shard has a helper thread that performs its operations in order.
 
 use super::mesh::Bell;
 use super::segment::OpenSegment;
@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// The shard's end of its thread, which ends when this is dropped. Each task has one operation at a time, which bounds the queues.
+/// A shard's handle to its disk thread, which exits when this is dropped. The queues are bounded because each
+/// `DiskTask` has at most one operation in flight.
 #[derive(Debug)]
 pub(super) struct DiskThread {
     directory: PathBuf,
@@ -70,7 +71,7 @@ impl DiskThread {
         })
     }
 
-    /// Begins an operation; its end is collected with [`DiskThread::collect`].
+    /// Starts an operation. [`DiskThread::collect`] delivers its result.
     pub(super) fn begin(&mut self, operation: DiskOperation) {
         self.under_way += 1;
         if let Some(written) = self.segment.write(&self.directory, &operation) {
@@ -91,13 +92,13 @@ impl DiskThread {
         self.send(Request::Perform(operation));
     }
 
-    /// Begins an uncached operation for the scrub.
+    /// Starts an operation that bypasses the page cache, for the background checksum scrub.
     pub(super) fn begin_uncached(&mut self, operation: DiskOperation) {
         self.under_way += 1;
         self.send(Request::PerformUncached(operation));
     }
 
-    /// Lets go of the files that are kept open.
+    /// Closes all cached file handles.
     pub(super) fn close_all(&self) {
         self.segment.close_any();
         self.send(Request::CloseFiles);
@@ -107,7 +108,7 @@ impl DiskThread {
         self.under_way > 0
     }
 
-    /// Appends the ends of operations to `events`.
+    /// Appends the results of completed operations to `events`.
     pub(super) fn collect(&mut self, events: &mut Vec<Event>) {
         while self.is_busy()
             && let Ok(end) = self.ends.1.try_recv()

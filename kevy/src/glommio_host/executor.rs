@@ -1,8 +1,7 @@
-//! How a shard's only task gets along with the glommio executor it runs on.
+//! Lets a shard's event loop, which has its own epoll instance, cooperate with the glommio executor that it runs on.
 //!
-//! A task that sleeps in its own poller does not drive glommio's rings. So whoever starts a glommio operation holds a
-//! [`Guard`] until it has completed; while there is one, the shard gives way to the executor each turn and sleeps by
-//! awaiting its poller *through* glommio.
+//! A task that blocks in `epoll_wait` does not drive glommio's rings. So each glommio operation holds a [`Guard`] until it completes.
+//! While a guard exists, the shard regularly yields to the executor, and sleeps by awaiting its epoll descriptor *through* glommio.
 
 use futures_lite::future::{or, poll_fn, poll_once, yield_now};
 use futures_lite::{AsyncReadExt, pin};
@@ -42,7 +41,7 @@ impl Drop for Guard {
     }
 }
 
-/// Lets glommio submit, complete, and run whoever waits for that.
+/// Yields to glommio, so that it submits I/O, reaps completions and runs the tasks that wait for them.
 ///
 /// glommio drives its rings only when no task is runnable. A task that yields stays runnable, so this one
 /// sleeps on the shortest timer that has not expired by its first poll.
@@ -59,7 +58,7 @@ pub(crate) async fn give_way() {
     }
 }
 
-/// Pending once, without waking the task.
+/// Returns `Pending` once, without scheduling a wake-up.
 async fn suspend() {
     let mut is_resumed = false;
     poll_fn(|_| {
@@ -83,8 +82,8 @@ pub(crate) async fn sleep_until_readable(readiness: OwnedFd, timeout: Duration) 
     or(readable, timer).await;
 }
 
-/// glommio has no public way to await the readability of a descriptor, but its `TcpStream` starts by polling the one it
-/// is made from, and awaits that before it reads. Reading then fails, for a poller is not a socket; by then it is readable.
+/// Waits until the epoll descriptor is readable. glommio has no public API for that, so the descriptor is wrapped in a `TcpStream`, which
+/// waits for readability before its first read.
 async fn await_readable(readiness: OwnedFd) {
     let socket = Socket::from(std::net::TcpStream::from(readiness));
     let mut stream = TcpStream::from(socket);
@@ -139,7 +138,7 @@ mod tests {
             let delay = Duration::from_millis(1);
             let mut task = glommio::spawn_local(Timer::new(delay));
             yield_now().await;
-            // Simulate a turn during which the task's timer expires. Only the reactor can notice that.
+            // Block the thread until the task's timer has expired. Only the reactor can notice the expiry.
             std::thread::sleep(delay);
             give_way().await;
             assert!(poll_once(&mut task).await.is_some());

@@ -1,8 +1,8 @@
 //! Lets one shard find out that another has no unread input, without waking it.
 //!
-//! `epoll_wait` takes events out of the poller before the shard can say that it is awake. So an idle shard only waits for its poller
-//! to become readable, and withdraws its flag before it takes anything. If a poller is empty and the flag is set afterwards, the
-//! shard has therefore read all that had arrived. That costs one more system call for each wake-up, which busy shards do not pay.
+//! `epoll_wait` dequeues events before the shard can publish that it is awake. So an idle shard uses `poll` to wait until its epoll
+//! descriptor is readable, and clears its idle flag before it dequeues anything. An observer that sees an empty epoll queue and then a set
+//! flag knows that the shard has read all earlier input. This costs an idle shard one more system call per wake-up.
 
 use crossbeam_utils::CachePadded;
 use kevy_proto::ids::ShardId;
@@ -18,14 +18,14 @@ use std::time::Duration;
 /// A shard counts as idle after this many waits in a row that brought no event.
 const EMPTY_WAITS: u32 = 2;
 
-/// One shard's view of the pollers of all shards. The default knows none, and is never idle.
+/// One shard's view of the epoll descriptors and idle flags of all shards. The default value has none, and never reports idleness.
 #[derive(Debug, Default)]
 pub(crate) struct Idleness {
     own: usize,
     /// Each poller, and whether its shard is idle.
     pollers: Arc<[CachePadded<(OwnedFd, AtomicBool)>]>,
     empty_waits: u32,
-    /// The present wait is an idle one.
+    /// Whether this shard advertises itself as idle during the current wait.
     is_idle: bool,
 }
 
@@ -67,7 +67,7 @@ impl Idleness {
         }
     }
 
-    /// To be called before events are taken from the poller. Returns how long to wait for them, or `None` if there are none to take.
+    /// Call this before `epoll_wait`; an idle shard sleeps here instead. Returns the timeout for `epoll_wait`, or `None` to skip it.
     pub(super) fn await_events(&self, timeout: Duration, has_events: bool) -> Option<Duration> {
         if !self.is_idle {
             return Some(timeout);
@@ -86,7 +86,7 @@ impl Idleness {
         Some(Duration::ZERO)
     }
 
-    /// As [`Mesh::retain_busy`](kevy_node::host::Mesh::retain_busy).
+    /// Removes the shards that are idle and have no unread input. Implements [`Mesh::retain_busy`](kevy_node::host::Mesh::retain_busy).
     pub(super) fn retain_busy(&self, shards: &mut Vec<ShardId>) {
         let is_idle = |id: ShardId| {
             self.pollers

@@ -1,4 +1,4 @@
-//! A thread for each keep-alive connection, which goes on while shards run slow commands.
+//! Serves each keep-alive connection on its own thread, so that pings continue while shards run slow commands.
 
 use super::clock::HostClock;
 use kevy_node::host::KeepAlive;

@@ -36,8 +36,8 @@ impl std::fmt::Display for ListenAddress {
     }
 }
 
-/// Gives shard 0 the other shards' listeners of the main port too, so that an inactive shard can stop watching its own. The kernel
-/// spreads connections over all of them. Shard 0 always watches them, because it may be in a long command when that happens.
+/// Shares the other shards' main-port listeners with shard 0, so that an inactive shard can stop polling its own while the kernel still
+/// routes connections to it. Shard 0 polls them all the time, because it may be in a long command when a shard is deactivated.
 pub(crate) fn share_with_first(by_shard: &mut [Vec<Listener>]) {
     if let Some((first, others)) = by_shard.split_first_mut() {
         let main = others
@@ -48,7 +48,7 @@ pub(crate) fn share_with_first(by_shard: &mut [Vec<Listener>]) {
     }
 }
 
-/// A connection as it comes out of a listener.
+/// A newly accepted connection.
 #[derive(Debug)]
 pub(crate) struct Accepted {
     /// The socket: non-blocking, closed on exec. A TCP socket has its listener's options (no delay, keep-alive).
@@ -86,7 +86,7 @@ impl Listener {
         &self.socket
     }
 
-    /// The next connection that waits.
+    /// Accepts the next pending connection.
     ///
     /// # Errors
     /// As accept(2); [`Errno::WOULDBLOCK`] if none waits.
@@ -100,7 +100,7 @@ impl Listener {
     }
 }
 
-/// As Redis shows them: the path of the socket and port 0, on both sides.
+/// Reports both addresses of a Unix connection as `path:0`, as Redis does.
 fn unix_connection(socket: OwnedFd, path: &str) -> Accepted {
     Accepted {
         socket,
@@ -128,8 +128,8 @@ fn tcp_connection(
     })
 }
 
-/// As Redis: no delay; the first keep-alive probe after `keepalive_seconds` of silence, then three, a third of that apart.
-/// 0: none.
+/// Sets `TCP_NODELAY` and TCP keep-alive as Redis does: three probes, starting after `keepalive_seconds` of
+/// silence and a third of that time apart. 0 disables keep-alive.
 ///
 /// # Errors
 /// As setsockopt(2).

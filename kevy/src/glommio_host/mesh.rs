@@ -1,8 +1,8 @@
 //! Messages between shards: one bounded ring for each ordered pair of shards, and a doorbell per shard.
 //!
-//! A ring has one writer and one reader, so it needs no lock and keeps order. A shard that is awake finds messages by
-//! looking (one load); only one that announced its sleep is rung, through its poller ([`park`](super::park)).
-//! See decision record 0003 for what this costs beside the other ways.
+//! Each ring has one producer and one consumer, so it is lock-free and ordered. A running shard checks for messages with one atomic load.
+//! Only a shard that has announced that it sleeps is woken, through its poller ([`park`](super::park)). Decision record 0003 compares the
+//! cost with the alternatives.
 
 use super::park::ParkFlag;
 use crossbeam_utils::CachePadded;
@@ -14,9 +14,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Most messages that wait from one shard for another, with few shards.
+/// The maximum capacity of the ring from one shard to another.
 pub(crate) const MESSAGES_PER_PAIR: usize = 1024;
-/// Messages that may wait for one shard from all others: what bounds the rings' memory when there are many shards.
+/// The total capacity of all rings into one shard. It bounds their memory when there are many shards.
 pub(crate) const MESSAGES_PER_SHARD: usize = 8192;
 /// Even with very many shards a ring holds this many.
 pub(crate) const FEWEST_MESSAGES_PER_PAIR: usize = 64;
@@ -28,15 +28,15 @@ pub(crate) fn ring_capacity(shards: usize) -> usize {
     (MESSAGES_PER_SHARD / shards.max(1)).clamp(FEWEST_MESSAGES_PER_PAIR, MESSAGES_PER_PAIR)
 }
 
-/// How other threads get a shard's attention.
+/// Lets other threads wake a shard, and notify it of messages, signals and stop requests.
 pub(crate) struct Doorbell {
     flag: ParkFlag,
     /// Bit `n % 64` is set when shard `n` has queued a message, so that idle rings are never looked at.
     senders: CachePadded<AtomicU64>,
     stop: AtomicBool,
-    /// A signal has come that the shard has not seen yet.
+    /// SIGTERM or SIGINT has arrived, and the shard has not handled it yet.
     signal: AtomicBool,
-    /// A signal has come, and its shutdown was not aborted.
+    /// A signal has started a shutdown, which has not been aborted.
     is_signalled: AtomicBool,
     waker: Waker,
 }
@@ -57,8 +57,7 @@ impl Doorbell {
     /// Asks the shard to shut down without waiting for replicas. Works from any thread and at any time.
     ///
     /// # Errors
-    /// As writing to an eventfd says; the request then stands all the same, and is seen within
-    /// [`LONGEST_PARK`](super::LONGEST_PARK).
+    /// If the write to the eventfd fails. The shard still notices the request within [`LONGEST_PARK`](super::LONGEST_PARK).
     pub(crate) fn request_stop(&self) -> io::Result<()> {
         self.stop.store(true, Ordering::SeqCst);
         self.waker.wake()
@@ -92,7 +91,7 @@ impl Doorbell {
         self.is_signalled.store(false, Ordering::SeqCst);
     }
 
-    /// The flag that tells producers whether to ring.
+    /// The flag that tells senders whether the shard sleeps and must be woken.
     pub(crate) fn flag(&self) -> &ParkFlag {
         &self.flag
     }
@@ -110,7 +109,7 @@ impl Doorbell {
     }
 }
 
-/// Rings one shard's doorbell, from a thread that is no shard.
+/// A handle with which any thread can wake one shard.
 #[derive(Clone)]
 pub(crate) struct Bell {
     doorbells: Arc<[Doorbell]>,
@@ -125,13 +124,13 @@ impl Bell {
     }
 }
 
-/// One shard's end of all rings.
+/// One shard's endpoints of the message queues to and from all shards.
 pub(crate) struct MeshPort<M> {
     own: ShardId,
     outgoing: Vec<Producer<M>>,
     incoming: Vec<Consumer<M>>,
     doorbells: Arc<[Doorbell]>,
-    /// The rings that may hold messages; the first has its turn.
+    /// The senders whose rings may hold messages. The first is being drained.
     to_visit: VecDeque<usize>,
     taken_of_current: usize,
 }
@@ -167,7 +166,7 @@ impl<M> MeshPort<M> {
         self.doorbells.len()
     }
 
-    /// Queues `message` for `to`, and rings if `to` sleeps.
+    /// Queues `message` for shard `to`, and wakes that shard if it sleeps.
     ///
     /// # Errors
     /// Gives the message back if the ring is full.
@@ -183,7 +182,7 @@ impl<M> MeshPort<M> {
         Ok(())
     }
 
-    /// The next message, peers taking turns.
+    /// Receives the next message, serving the senders round-robin.
     pub(crate) fn receive(&mut self) -> Option<(ShardId, M)> {
         while self.has_messages() {
             let Some(&from) = self.to_visit.front() else {
@@ -191,6 +190,7 @@ impl<M> MeshPort<M> {
                 continue;
             };
             if self.taken_of_current == MESSAGES_PER_PEER {
+                // This sender has used its quota. Flag it again, so that the next round revisits it.
                 self.doorbell().note_sender(from);
             } else if let Ok(message) = self.incoming[from].pop() {
                 self.taken_of_current += 1;
@@ -212,7 +212,7 @@ impl<M> MeshPort<M> {
         }
     }
 
-    /// What other threads ring to wake this shard.
+    /// Returns a handle with which other threads can wake this shard.
     pub(crate) fn bell(&self) -> Bell {
         Bell {
             doorbells: Arc::clone(&self.doorbells),
@@ -220,7 +220,7 @@ impl<M> MeshPort<M> {
         }
     }
 
-    /// Whether a message may wait. False once [`MeshPort::receive`] has found none, until the next is sent.
+    /// Whether a message may be queued. It is false from when [`MeshPort::receive`] returns `None` until the next message is sent.
     pub(crate) fn has_messages(&self) -> bool {
         !self.to_visit.is_empty() || self.doorbell().senders.load(Ordering::Relaxed) != 0
     }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pair_has_a_ring_of_its_own() {
+    fn every_shard_can_send_to_every_shard() {
         let (_polls, mut ports) = ports(3);
         for from in 0..3_u16 {
             for to in 0..3_u16 {

@@ -1,13 +1,13 @@
-//! The host in production: one glommio executor per shard, on Linux, or one plain thread ([`runtime`]).
+//! The production I/O layer (*host*) on Linux. Each shard runs on a glommio executor or on a plain thread ([`runtime`]).
 //!
-//! * [`network`]: connections; [`listener`]: where they come from; [`connecting`]: those that a shard asks for;
-//! * [`adaptation`]: how many shards have connections; [`balance`]: how those get there; [`pinning`]: the shard's core;
-//! * [`mesh`]: messages between shards; [`park`]: how none is missed by a shard that sleeps;
-//! * [`spin`]: how long to poll before sleeping; [`contention`]: when not to; [`moderation`]: when to pause instead;
-//!   [`executor`], [`wakeups`]: getting along with glommio;
-//! * [`disk`], [`syncer`], [`clock`], [`entropy`]: the rest of the machine; [`probe`]: what it must be able to do.
+//! * [`network`]: open connections; [`listener`]: incoming ones; [`connecting`]: outgoing ones;
+//! * [`adaptation`]: the number of active shards; [`balance`]: distributing connections among them; [`pinning`]: CPU affinity;
+//! * [`mesh`]: messages between shards; [`park`]: sleeping without losing a wake-up;
+//! * [`spin`]: busy-polling before a sleep; [`contention`]: detecting a shared core; [`moderation`]: pausing to batch requests;
+//!   [`executor`], [`wakeups`]: cooperating with glommio;
+//! * [`disk`], [`syncer`], [`clock`], [`entropy`]: files, fsync, time and randomness; [`probe`]: startup checks of the system.
 //!
-//! [`GlommioHost`] joins them for one shard. It decides how to wait in [`waiting`], and follows the adaptation in [`spreading`].
+//! [`GlommioHost`] combines these for one shard. [`waiting`] has its wait loop, and [`spreading`] applies changes of the active shards.
 
 pub(crate) mod adaptation;
 pub(crate) mod balance;
@@ -76,44 +76,44 @@ use wakeups::Wakeups;
 /// The longest sleep. Wake-ups should make it unnecessary, but it bounds the delay if one is lost.
 pub(crate) const LONGEST_PARK: Duration = Duration::from_millis(100);
 
-/// What a shard's host is made of before it is on its executor. It can go to another thread; the host cannot.
+/// The inputs of [`GlommioHost::new`]. Unlike the host itself, they can be sent to the shard's thread.
 pub(crate) struct HostParts {
-    /// What the shard runs on.
+    /// Whether the shard runs on glommio or on a plain thread.
     pub(crate) runtime: Runtime,
-    /// The poller that the shard's doorbell rings.
+    /// The shard's epoll instance, through which other threads also wake it.
     pub(crate) poll: Poll,
     pub(crate) idleness: idleness::Idleness,
     /// The sockets this shard accepts from.
     pub(crate) listeners: Vec<Listener>,
-    /// The connections of the process's clients.
+    /// The process-wide count of client connections.
     pub(crate) count: ConnectionCount,
     /// Distributes new connections. Set only on shards that accept.
     pub(crate) balancer: Option<Balancer<Incoming>>,
-    /// Carries the links of replicas between all shards.
+    /// Passes replica connections to the shard that serves them.
     pub(crate) links: Balancer<Arrival>,
     /// Where the shard publishes its load.
     pub(crate) gauge: Gauge,
-    /// The core to which the shard is pinned while nobody else wants it.
+    /// The core to pin the shard to, as long as no other thread competes for it.
     pub(crate) core: Option<usize>,
     /// How many cores the process may use.
     pub(crate) cores: usize,
-    /// After how much silence a connection that the shard asks for is probed, in seconds; 0: never.
+    /// The TCP keep-alive time of the shard's outgoing connections, in seconds. 0 disables keep-alive.
     pub(crate) tcp_keepalive: u32,
-    /// The shard's end of the mesh.
+    /// The shard's message queues to and from the other shards.
     pub(crate) mesh: MeshPort<Message>,
     /// The process's clock.
     pub(crate) clock: HostClock,
-    /// Whether there are enough cores to poll at all.
+    /// Whether there are enough cores to busy-poll before sleeping.
     pub(crate) may_spin: bool,
-    /// Whether work is routed as for fewer cores than shards.
+    /// Whether request routing should assume that there are fewer cores than shards.
     pub(crate) shares_cores: bool,
     /// The data directory, if there is one.
     pub(crate) directory: Option<PathBuf>,
-    /// The end of the log, which all shards share.
+    /// The open log segment, which all shards append to.
     pub(crate) segment: Arc<OpenSegment>,
 }
 
-/// One shard's host.
+/// One shard's access to sockets, files, clocks and the other shards.
 pub(crate) struct GlommioHost {
     network: Network,
     mesh: MeshPort<Message>,
@@ -139,7 +139,7 @@ pub(crate) struct GlommioHost {
     moderation: Option<Moderation>,
     has_reported_stop: bool,
     shares_cores: bool,
-    /// The last wait found nothing to do at first.
+    /// The last wait found no work ready, so the shard went idle.
     has_slept: bool,
     turn_began: kevy_proto::time::Instant,
     disk_driven: Instant,
@@ -185,7 +185,7 @@ impl GlommioHost {
             client_spin: Spin::new(parts.may_spin),
             answer_spin: Spin::new(parts.may_spin),
             contention: Contention::of_this_thread(),
-            // Threads that have started by now stay free to run on any core.
+            // Pin only now, so that the helper threads started above do not inherit this thread's affinity.
             pinning: Pinning::new(parts.core),
             gauge: parts.gauge,
             cores: parts.cores,
@@ -321,7 +321,7 @@ impl Storage for GlommioHost {
     fn await_sync(&mut self) {
         if let Some(syncer) = &mut self.syncer {
             syncer.wait();
-            // No doorbell tells of a sync that has ended meanwhile, so the next wait must look before it sleeps.
+            // An fsync that finished during `wait` sends no wake-up, so the shard must poll for its result before it sleeps again.
             self.has_slept = false;
         }
     }

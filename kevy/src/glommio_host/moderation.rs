@@ -1,14 +1,14 @@
 //! Wake-up moderation, as network cards moderate interrupts.
 //!
-//! A shard that shares its core, typically with its own clients, preempts the other thread for every request, and the two
-//! context switches cost more than the request. Under such load it pauses briefly and then serves what has gathered. A pause
-//! that gathers little has only added latency, so pauses then become rare.
+//! A shard that shares its core, typically with its own clients, preempts the other thread for every request, and the two context switches
+//! cost more than the request. Under such load it pauses briefly, and then serves the accumulated requests together. A pause that collects
+//! few requests only adds latency, so pauses then become rare.
 
 use std::time::Duration;
 
 /// How long a pause lasts, without the kernel's timer slack.
 pub(crate) const PAUSE: Duration = Duration::from_micros(100);
-/// A pause pays if it gathers events of this many connections.
+/// A pause is productive if at least this many connections become ready during it.
 const WORTHWHILE_EVENTS: usize = 6;
 /// How many unproductive pauses are tolerated after a series of productive ones.
 const MOST_CREDIT: u32 = 8;
@@ -38,12 +38,12 @@ impl Moderation {
         self.waits_off == 0
     }
 
-    /// As [`Moderation::begin`] if that would refuse a pause. Otherwise it returns false, and the wait has not begun.
+    /// If the next wait would not pause, counts it like [`Moderation::begin`] and returns true. Otherwise changes nothing.
     pub(crate) fn skips_pause(&mut self) -> bool {
         self.waits_off > 1 && !self.begin()
     }
 
-    /// A pause has gathered the given number of events.
+    /// Records the number of events that accumulated during a pause.
     pub(crate) fn gathered(&mut self, events: usize) {
         if events >= WORTHWHILE_EVENTS {
             self.credit = (self.credit + 2).min(MOST_CREDIT);

@@ -1,9 +1,9 @@
 //! The connections of one shard: a readiness loop of our own, because glommio's streams cost two to three times as many
 //! system calls (decision record 0002).
 //!
-//! Everything is edge-triggered and registered once, so that a request costs one `recv` and one `send` and its share of
-//! an `epoll_wait`. Edges that the caller cannot see twice are kept here: a peer that sent its last bytes and the end of
-//! its stream together, listeners that stopped at a limit.
+//! Sockets are edge-triggered and registered once, so a request costs one `recv`, one `send` and its share of an `epoll_wait`. This module
+//! remembers readiness that epoll will not report again: an EOF that arrived together with the last data, and listeners whose backlog was
+//! not drained.
 
 mod accepting;
 mod moving;
@@ -28,11 +28,11 @@ use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, send, sendmsg
 use std::io::{self, IoSlice};
 use std::time::{Duration, Instant};
 
-/// The token of a shard's doorbell.
+/// The poller token of the eventfd that wakes the shard.
 pub(crate) const DOORBELL: Token = Token(usize::MAX);
-/// Listeners have the tokens from here on; connections those below.
+/// Tokens from this value up identify listeners. Lower ones identify connections.
 const FIRST_LISTENER: usize = 1 << 32;
-/// Readiness that one look at the poller collects.
+/// The maximum number of events per `epoll_wait`.
 const EVENTS_PER_LOOK: usize = 1024;
 
 /// A connection that was accepted, and is in no poller yet.
@@ -49,14 +49,14 @@ struct Connection {
     is_unix: bool,
     /// A send was partial, so the shard must be told when the socket is writable again.
     is_blocked: bool,
-    /// The poller saw the end of the stream: a short read is not the last one.
+    /// The poller has reported EOF or an error, so one more read must follow even a short read.
     has_ended: bool,
     /// The connection's last read was short, so its next request may be read ahead.
     is_brief: bool,
     ahead: Option<Ahead>,
     /// Counts the connection towards `maxclients`. `None` if it is not a client's.
     _counted: Option<Counted>,
-    /// None if the connection cannot move.
+    /// Counts the connection among this shard's clients. `None` if it cannot migrate to another shard.
     assigned: Option<Assigned>,
     traffic: Traffic,
     destination: Option<Destination>,
@@ -101,26 +101,26 @@ pub(crate) struct Network {
     listeners: Vec<Listener>,
     /// For each listener, whether it is registered with the poller.
     is_watched: Vec<bool>,
-    /// Listeners that may have more to accept although no edge will tell.
+    /// Listeners that may still have pending connections, for which epoll will send no new event.
     unfinished_listeners: Vec<usize>,
     accept_again_at: Option<Instant>,
-    /// The operator was told that accepting fails.
+    /// An accept error was already logged, so repeats are suppressed.
     has_accept_fault: bool,
     connections: Vec<Option<Connection>>,
     free: Slots,
-    /// The slots that were closed in this turn, which become free in the next.
+    /// The slots of connections closed in this loop iteration. They can be reused from the next one.
     closed: Vec<Slot>,
     /// The connections whose end of stream is still unread after a short read.
     unread_ends: Vec<Slot>,
     count: ConnectionCount,
-    /// Carries the links of replicas to their shards, also to those that accept no clients.
+    /// Passes replica connections to the shard that serves them, even if that shard accepts no clients.
     links: Balancer<Arrival>,
     balancer: Option<Balancer<Incoming>>,
-    /// What happened while no events were collected.
+    /// Events that arose outside [`Network::collect`], which its next call reports.
     unreported: Vec<Event>,
-    /// Connections that are to move, until the shard is told.
+    /// Connections chosen to migrate to another shard, and not yet reported to this one.
     leaving: Vec<Slot>,
-    /// The number of the period to which traffic is added.
+    /// The number of the current period for measuring each connection's traffic.
     period: u32,
     connecting: Connecting,
     reserve: Reserve,
@@ -173,14 +173,14 @@ impl Network {
         Ok(network)
     }
 
-    /// Begins a turn: the slots closed in the last one can be used again.
+    /// Starts a loop iteration, and frees the slots of the connections closed in the previous one.
     pub(crate) fn begin_turn(&mut self) {
         if !self.closed.is_empty() {
             self.free.give_back(self.closed.drain(..));
         }
     }
 
-    /// Collects what has happened, waiting for at most `timeout` if nothing has.
+    /// Appends pending events to `events`. If there are none, waits for up to `timeout`.
     ///
     /// # Errors
     /// As `epoll_wait(2)`, except for interruptions.
@@ -209,7 +209,7 @@ impl Network {
         Ok(())
     }
 
-    /// A descriptor of its own that is readable while the poller has something to report.
+    /// Duplicates the epoll descriptor, which is readable while events are pending.
     ///
     /// # Errors
     /// As dup(2).
@@ -308,7 +308,7 @@ impl Network {
         }
     }
 
-    /// Gives a connection up without ending it. Returns its socket, and what was read ahead.
+    /// Removes a connection from this shard without closing it. Returns its socket, and any bytes already read ahead.
     pub(crate) fn detach(&mut self, slot: Slot) -> Option<(OwnedFd, Vec<u8>)> {
         let unread = self.peek(slot).to_vec();
         let socket = self.connections.get_mut(slot.index())?.take()?.socket;
@@ -318,7 +318,7 @@ impl Network {
         Some((socket, unread))
     }
 
-    /// Forgets a connection and leaves its socket to the kernel. The slot is not used again.
+    /// Leaks a connection's socket, so that it closes only when the process exits. The slot is not reused.
     pub(crate) fn close_at_exit(&mut self, slot: Slot) {
         let connection = self.connections.get_mut(slot.index());
         std::mem::forget(
@@ -413,14 +413,14 @@ impl Network {
         if event.is_writable() && connection.is_blocked {
             connection.is_blocked = false;
             if connection.is_unix {
-                // Should this fail, the send that follows says what is wrong with the connection.
+                // A failure is ignored, because the next send reports a broken connection.
                 let _ = reregister(&self.poll, slot, connection);
             }
             events.push(Event::Writable(slot));
         }
     }
 
-    /// Takes in a connection that has moved here if its session uses it before the next poll.
+    /// Drains the inbox if `slot` is empty, because a migrated session may use its connection before the next poll has registered it.
     #[inline]
     fn expect(&mut self, slot: Slot) {
         if connection_at(&self.connections, slot).is_none() {
@@ -463,10 +463,9 @@ impl Network {
         self.connections[slot.index()] = Some(connection);
     }
 
-    /// A connection that the shard asked for; the poller knows it already.
+    /// Adds an established outgoing connection, whose socket is already registered with the poller.
     fn admit_made(&mut self, slot: Slot, made: Made, events: &mut Vec<Event>) {
-        // There may be one forwarding connection for each client, so they must leave the reserve
-        // alone as clients do.
+        // Each client may cause one connection that forwards its requests, so these must not use the reserved descriptors either.
         if kevy_node::scopes::is_of_forwarding(made.number)
             && made.socket.as_raw_fd() as u64 >= self.reserve.ceiling(ConnectionKind::Main)
         {

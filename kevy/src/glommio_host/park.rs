@@ -1,7 +1,7 @@
-//! How a shard goes to sleep without missing a message, as a piece small enough to be checked exhaustively.
+//! The protocol by which a shard sleeps without missing a message. It is kept small, so that it can be model-checked.
 //!
-//! A shard that polls its queues needs no waking; one that sleeps must be rung. Ringing is a system call, so a producer
-//! rings only if the consumer said that it sleeps:
+//! A shard that polls its queues needs no wake-up, but a sleeping one does. Waking (*ringing*) is a system call, so a producer does it
+//! only if the consumer has announced that it sleeps:
 //!
 //! * consumer: [`announce`](ParkFlag::announce) (swap, fence), **look at the queues once more**, then sleep until rung,
 //!   then [`withdraw`](ParkFlag::withdraw);
@@ -16,9 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering, fence};
 pub(crate) trait Bit {
     /// A bit that is not set.
     fn clear() -> Self;
-    /// Reads it, relaxed.
+    /// Loads the bit with `Relaxed` ordering.
     fn load(&self) -> bool;
-    /// Writes it and says what it was, acquire and release.
+    /// Swaps the bit with `AcqRel` ordering.
     fn swap(&self, value: bool) -> bool;
     /// A sequentially consistent fence.
     fn fence();
@@ -65,7 +65,7 @@ impl<B: Bit> ParkFlag<B> {
         self.parked.swap(false);
     }
 
-    /// Asked by a producer after it queued something: whether it must ring. At most one producer per sleep is told so.
+    /// Called by a producer after it has queued a message. Returns whether to wake the consumer, which is true at most once per sleep.
     pub(crate) fn must_ring(&self) -> bool {
         B::fence();
         self.parked.load() && self.parked.swap(false)
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    /// One shard's inbox: a ring (only its tail matters), the flag, and a bell that remembers having been rung.
+    /// A model of a shard's inbox: a counter for the queue, the flag, and a condition variable for the eventfd.
     struct Inbox {
         queued: AtomicUsize,
         flag: ParkFlag<LoomBool>,

@@ -1,7 +1,7 @@
 //! Keeps a shard's thread on its core, unless another thread wants that core.
 //!
-//! A pinned shard waits behind whatever else runs there, even while other cores are idle. So under lasting contention the thread is
-//! left to the kernel, and returns to its core after a time without any.
+//! A pinned shard has to wait for other threads on its core, even while other cores are idle. So the thread is unpinned under lasting
+//! contention, and pinned again after a period without contention.
 
 use kevy_proto::time::Instant;
 use rustix::process::getpid;
@@ -12,10 +12,10 @@ use std::time::Duration;
 /// core turns out to be contended still.
 const UNPINNED: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 
-/// How often the demand is looked at, at most.
+/// The minimum interval between two checks for contention.
 const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Who else wants the thread's core.
+/// Whether other threads compete for the shard's core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Demand {
     None,
@@ -25,13 +25,13 @@ pub(super) enum Demand {
     AllCores,
 }
 
-/// The pinning of the thread that owns it.
+/// The CPU affinity state of a shard's thread.
 #[derive(Debug)]
 pub(super) struct Pinning {
     /// `None` if the thread is never pinned.
     core: Option<usize>,
     is_pinned: bool,
-    /// When the thread was pinned; if it is not, when it was last kept waiting.
+    /// While pinned, the time at which the thread was pinned. Otherwise, the last time that it saw contention.
     since: Instant,
     unpinned_for: Duration,
     next_update: Instant,
@@ -93,7 +93,7 @@ impl Pinning {
         let Some(core) = self.core else {
             return;
         };
-        // The main thread is never pinned, so it has the cores that the operator allows now.
+        // The main thread is never pinned, so its affinity mask shows the cores that the process may currently use.
         let applied = sched_getaffinity(Some(getpid())).and_then(|mut cores| {
             self.is_pinned &= cores.is_set(core);
             if self.is_pinned {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_returns_at_once_when_every_core_has_a_loaded_shard() {
+    fn a_thread_is_pinned_again_at_once_when_every_core_has_a_loaded_shard() {
         let mut pinning = Pinning::new(None);
         pinning.decide(at(10), Demand::OwnCore);
         assert!(pinning.decide(at(10), Demand::AllCores) && pinning.is_pinned);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_stays_contended_is_tried_ever_more_rarely() {
+    fn pinning_to_a_contended_core_is_retried_with_exponential_backoff() {
         let mut pinning = Pinning::new(None);
         let mut tries = Vec::new();
         for second in 10..300 {

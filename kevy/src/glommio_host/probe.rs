@@ -1,16 +1,16 @@
-//! What the machine must be able to do, found out before glommio panics over it.
+//! Checks `io_uring` support and resource limits at startup, where glommio would panic.
 
 use io_uring::{IoUring, Probe, opcode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 
-/// What glommio locks per executor and refuses to run without.
+/// The minimum `RLIMIT_MEMLOCK` that a glommio executor requires.
 pub(crate) const MEMLOCK_NEEDED_BYTES: u64 = 512 * 1024;
 /// Descriptors that the process needs beside clients: log, lock, listeners, standard streams.
 const DESCRIPTORS_OF_PROCESS: u64 = 32;
 /// Descriptors that one shard needs: glommio's rings and eventfds, the poller, the doorbell, files.
 const DESCRIPTORS_OF_SHARD: u64 = 24;
-/// Descriptors that one shard of a replicated server needs besides: its listener, replicas, its primary, attempts to connect.
+/// The extra descriptors per shard with replication: a listener, connections to replicas and the primary, and connect attempts.
 const DESCRIPTORS_OF_REPLICATION: u64 = 32;
 
 /// Why kevy or glommio cannot run here, and what to do.
@@ -38,7 +38,7 @@ pub(crate) enum Unfit {
     Descriptors {
         /// The limit.
         allowed: u64,
-        /// What is needed before the first client.
+        /// The number of descriptors needed to serve one client.
         needed: u64,
     },
 }
@@ -46,7 +46,7 @@ pub(crate) enum Unfit {
 /// Checks that glommio will run.
 ///
 /// # Errors
-/// What is missing.
+/// If `io_uring` is unavailable or too old, or `RLIMIT_MEMLOCK` is too low.
 pub(crate) fn check_uring() -> Result<(), Unfit> {
     // The rings of all shards count against the limit on locked memory.
     let maximum = getrlimit(Resource::Memlock).maximum;
@@ -78,11 +78,10 @@ pub(crate) fn check_uring() -> Result<(), Unfit> {
     }
 }
 
-/// Raises the limit on open files so that `maxclients` clients fit, and says how many do. A server that `replicates` needs
-/// some for that.
+/// Raises `RLIMIT_NOFILE` to fit `maxclients`, and returns how many clients fit. With `replicates`, more descriptors are reserved.
 ///
 /// # Errors
-/// [`Unfit::Descriptors`] if not one does.
+/// [`Unfit::Descriptors`] if not even one client fits.
 pub(crate) fn fit_clients(maxclients: u32, shards: u16, replicates: bool) -> Result<u32, Unfit> {
     let replication = u64::from(replicates) * DESCRIPTORS_OF_REPLICATION;
     let reserved =
@@ -99,7 +98,7 @@ pub(crate) fn fit_clients(maxclients: u32, shards: u16, replicates: bool) -> Res
     Ok(u32::try_from(allowed - reserved).map_or(maxclients, |fitting| fitting.min(maxclients)))
 }
 
-/// Raises the limit to `wanted`, or as far as is allowed; says where it ends up.
+/// Raises the limit on open files to `wanted`, or as far as is allowed. Returns the resulting limit.
 fn raise(limit: Rlimit, wanted: u64) -> u64 {
     let Some(current) = limit.current else {
         return u64::MAX;
@@ -108,7 +107,7 @@ fn raise(limit: Rlimit, wanted: u64) -> u64 {
         return current;
     }
     let (soft, hard) = match limit.maximum {
-        // Only a privileged process may go above the hard limit: try, then do with what is allowed.
+        // Only a privileged process may raise the hard limit. Try that first, and fall back to the existing hard limit.
         Some(hard) if hard < wanted => {
             let raised = Rlimit {
                 current: Some(wanted),

@@ -8,7 +8,7 @@ use rustix::fd::OwnedFd;
 use rustix::net::{RecvFlags, recv};
 use std::ops::Range;
 
-/// How much is read ahead from a connection. One that has sent more at once is left alone, since that would take two reads.
+/// The maximum number of bytes read ahead per connection. Connections whose last read was larger are skipped: they would need two reads.
 pub(super) const AHEAD_BYTES: usize = 512;
 /// The number of ready connections from which reading ahead pays off.
 pub(super) const FEWEST_CONNECTIONS: usize = 4;
@@ -31,7 +31,7 @@ pub(super) struct Ahead {
 }
 
 impl ReadAhead {
-    /// `None` if there are no bytes. The end of the stream shows again at the next read.
+    /// Reads ahead from `socket`. Returns `None` if there is no data; an EOF is seen again by the next regular read.
     pub(super) fn read(&mut self, socket: &OwnedFd) -> Option<Ahead> {
         let mut buffer = self.0.pop().unwrap_or_else(|| Box::new([0; AHEAD_BYTES]));
         let Ok((count @ 1.., _)) = retry(|| recv(socket, &mut *buffer, RecvFlags::empty())) else {
@@ -45,7 +45,8 @@ impl ReadAhead {
         })
     }
 
-    /// Fills `buffer` as one read of the socket would. Returns with how many bytes; 0 if nothing was read ahead.
+    /// Fills `buffer` from the read-ahead bytes and then from the socket, like one `recv`. Returns the count,
+    /// or 0 if nothing was read ahead.
     pub(super) fn take(
         &mut self,
         held: &mut Option<Ahead>,
@@ -76,7 +77,7 @@ impl Ahead {
         &self.buffer[self.unread.clone()]
     }
 
-    /// The poller has reported the socket again.
+    /// Records a new readiness event, after which the socket may hold more bytes.
     pub(super) fn note_edge(&mut self) {
         self.has_more = true;
     }

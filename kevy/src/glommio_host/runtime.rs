@@ -7,12 +7,13 @@ use std::io;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Memory that each executor locks for direct I/O, which kevy does not use: glommio's least.
+/// The memory that each executor locks for direct I/O. kevy does not use it, so this is glommio's minimum.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
-/// No task here needs preemption. If its timer fired before a shard first ran, glommio would never start it (decision record 0001).
+/// Effectively disables preemption, which no task needs. If the preemption timer fired before a shard's task first ran, glommio would
+/// never start that task (decision record 0001).
 const PREEMPT_AFTER: Duration = Duration::from_hours(1);
 
-/// Sockets are served by epoll on both. They differ in who does the operations on files.
+/// The runtime of a shard. Both use epoll for sockets. File I/O goes through `io_uring` on glommio, and a helper thread otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Runtime {
     Glommio,
@@ -26,7 +27,7 @@ pub(crate) enum Running {
 }
 
 impl Runtime {
-    /// glommio, if it will run here.
+    /// Chooses glommio if the system supports it, and plain threads otherwise.
     pub(crate) fn choose() -> Self {
         match probe::check_uring() {
             Ok(()) => Self::Glommio,
@@ -37,7 +38,7 @@ impl Runtime {
         }
     }
 
-    /// Starts a thread for `shard`. The shard's host pins it, once the threads that help it have started.
+    /// Starts a thread for `shard`. It is pinned to a core later, after its helper threads have started.
     pub(crate) fn spawn<F: Future<Output = io::Result<()>> + 'static>(
         self,
         name: &str,
@@ -60,7 +61,7 @@ impl Runtime {
 }
 
 impl Running {
-    /// Waits for the shard's end.
+    /// Waits for the shard's thread to exit.
     pub(crate) fn join(self) -> io::Result<()> {
         match self {
             Self::Executor(executor) => executor

@@ -1,5 +1,5 @@
-//! Writes to the log by plain system calls, because replies wait for them. The ring would hand a write to a worker thread, which
-//! costs more than the copy to the page cache, and may queue it behind a sync.
+//! Writes to the log with blocking system calls, because replies wait for these writes. `io_uring` would hand a write to a worker thread,
+//! which costs more than the copy to the page cache, and may queue it after an fsync.
 
 use super::syncer::SyncThread;
 use kevy_node::log::{DiskAction, DiskOperation, DiskTask};
@@ -19,7 +19,7 @@ pub(crate) struct OpenSegment {
 type Named = (Arc<str>, Arc<File>);
 
 impl OpenSegment {
-    /// Does `operation` if it is a write to the log, and its file can be opened.
+    /// Performs `operation` synchronously if it is a log write. Returns `None` for other operations, or if the file cannot be opened.
     pub(crate) fn write(
         &self,
         directory: &Path,
@@ -46,7 +46,7 @@ impl OpenSegment {
         Some(file.write_all_at(bytes, *offset))
     }
 
-    /// The file of `operation`, if that is a sync of the log and the file is the open one.
+    /// Returns the open segment's file if `operation` is a log sync of that file.
     pub(crate) fn to_sync(&self, operation: &DiskOperation) -> Option<Arc<File>> {
         let open = (operation.task == DiskTask::LogSync).then(|| self.lock())?;
         let (name, file) = open.as_ref()?;

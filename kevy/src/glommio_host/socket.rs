@@ -4,11 +4,10 @@ use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, Shutdown, recv, shutdown};
 
-/// How many bytes that a client still sends are thrown away at a close, so that it gets the end of the stream after our
-/// reply, and not a reset in place of it.
+/// The maximum unread input that is discarded before a close, so that the client gets our last reply and EOF instead of a TCP reset.
 const DISCARDED_AT_CLOSE_BYTES: usize = 256 * 1024;
 
-/// Calls again if a signal came in between.
+/// Retries `call` on `EINTR`.
 pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {
     loop {
         match call() {
@@ -18,7 +17,7 @@ pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, 
     }
 }
 
-/// Sends the end of the stream, and throws away what the peer has sent: a socket closed over unread bytes sends a reset,
+/// Shuts down the write side and discards unread input. Closing a socket with unread bytes sends a reset,
 /// which can overtake our last reply.
 pub(super) fn end_stream(socket: &OwnedFd) {
     // This fails only if the peer is gone, which needs no handling.

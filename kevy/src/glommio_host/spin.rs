@@ -4,24 +4,23 @@
 //! that, polling for it is quicker and even cheaper; if not, polling burns a core for nothing, or takes it from somebody
 //! who has work. So a shard polls for a while only as long as it keeps finding something:
 //!
-//! * a sleep that ended soon says that polling would have found it: the budget grows;
-//! * a sleep that lasted says that it would not: the budget shrinks;
-//! * many fruitless polls in a row switch polling off for ever longer.
+//! * after a short sleep, polling would have found the event, so the budget grows;
+//! * after a long sleep it would not have, so the budget shrinks;
+//! * many unsuccessful polls in a row disable polling, with exponential backoff.
 //!
-//! An idle server therefore does not poll at all. Nor does one whose core others want: see
-//! [`contention`](super::contention).
+//! An idle server therefore does not poll at all. Nor does a shard on a contended core: see [`contention`](super::contention).
 
 use std::time::Duration;
 
 /// Longest time that is spent polling before a sleep.
 pub(crate) const LONGEST_SPIN: Duration = Duration::from_micros(60);
-/// A sleep that ended within this time would perhaps have been found by polling: sleeping itself takes half of it.
+/// A sleep shorter than this could probably have been avoided by polling. About half of it is the overhead of sleeping.
 const SHORT_SLEEP: Duration = Duration::from_micros(150);
-/// The first budget, and the smallest that is worth it.
+/// The initial polling budget. A budget that falls below it is set to zero.
 const SHORTEST_SPIN: Duration = Duration::from_micros(8);
 /// That many fruitless polls in a row switch polling off.
 const FAILURES_ALLOWED: u32 = 8;
-/// For how many waits polling is off at first, and at most.
+/// The initial and the maximum number of waits for which polling is disabled.
 const WAITS_OFF: (u32, u32) = (16, 4096);
 /// The adaptive polling budget for one kind of wait.
 #[derive(Debug)]
@@ -34,7 +33,7 @@ pub(crate) struct Spin {
 }
 
 impl Spin {
-    /// Starts with no budget. Unless `allowed`, as with fewer cores than shards, it never polls.
+    /// Starts with a budget of zero. If `allowed` is false, as with fewer cores than shards, the shard never polls.
     pub(crate) fn new(allowed: bool) -> Self {
         Self {
             allowed,
@@ -57,7 +56,7 @@ impl Spin {
         self.budget
     }
 
-    /// Polling found something.
+    /// Records that polling found work.
     pub(crate) fn found(&mut self) {
         self.failures_in_a_row = 0;
         self.next_waits_off = WAITS_OFF.0;

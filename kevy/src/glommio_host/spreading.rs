@@ -42,7 +42,8 @@ impl GlommioHost {
         load: Load,
         leaving: &mut Vec<Slot>,
     ) -> Option<Spread> {
-        // A transfer is published after the decision that makes its receiver active, so it is read first.
+        // Read the transfer before the active shard count. The controller writes them in the opposite order,
+        // so the target is seen as active.
         let transfer = self.gauge.take_transfer();
         let (active_shards, reason) = self.gauge.report(load, self.network.has_clients());
         let spread = Spread {

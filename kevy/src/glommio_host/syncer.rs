@@ -1,8 +1,8 @@
 //! The thread that syncs the log.
 //!
-//! The ring hands a sync to a worker thread as well, but its end is seen only by sleeping through glommio, which takes several
-//! system calls for each wake-up. This thread rings the doorbell of the shard that has asked, so that shard keeps waiting in its own
-//! poller. Any shard may take the result, because the one that has asked may be in a slow command by then.
+//! `io_uring` also runs an fsync on a worker thread, but a shard sees its completion only by sleeping in glommio, which costs several
+//! system calls per wake-up. This thread wakes the requesting shard through its eventfd instead, so the shard can stay in its own poller.
+//! Any shard may take the result, because the requester may be in a slow command by then.
 
 use super::mesh::Bell;
 use bytes::Bytes;
@@ -18,21 +18,21 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// For how long after the start of a sync the shard may wait for nothing else.
+/// The longest time, from the start of an fsync, for which a shard may block on it.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
 
-/// Lets a thread that a shard has started run on all of the process's cores, since the shard's may be busy. A failure is ignored.
+/// Lets the calling helper thread run on all of the process's cores, since its shard's core may be busy. Errors are ignored.
 pub(super) fn leave_core_of_shard() {
     let _ = sched_getaffinity(Some(getpid())).map(|all| sched_setaffinity(None, &all));
 }
 
-/// A file to sync, and the doorbell of the shard that has asked.
+/// A file to sync, and the handle that wakes the requesting shard.
 type Request = (Arc<File>, Bell);
 
-/// The thread of the process, which ends once this and every [`Syncer`] are dropped.
+/// The process-wide fsync thread. It exits once this and every [`Syncer`] are dropped.
 #[derive(Debug, Default)]
 pub(crate) struct SyncThread {
-    /// The log has one sync at a time.
+    /// The channel to the thread, once it is started. At most one sync is in flight.
     requests: Mutex<Option<Sender<Request>>>,
     outcome: Arc<Outcome>,
 }
@@ -42,13 +42,13 @@ struct Outcome {
     result: Mutex<Option<io::Result<()>>>,
     has_result: AtomicBool,
     ended: Condvar,
-    /// The shard that has asked sleeps on `ended`, so it needs no doorbell. This changes only under the lock of `result`.
+    /// The requesting shard is blocked on `ended`, so it needs no eventfd wake-up. This changes only under the lock of `result`.
     is_awaited: AtomicBool,
     /// How many results the shards have taken.
     taken: AtomicU64,
 }
 
-/// One shard's end of the thread.
+/// One shard's handle to the fsync thread.
 pub(crate) struct Syncer {
     requests: Sender<Request>,
     outcome: Arc<Outcome>,
@@ -97,7 +97,7 @@ impl Syncer {
     /// Starts the thread, unless another shard has. It rings `bell` after each sync of this shard that ends outside of [`Syncer::wait`].
     ///
     /// # Errors
-    /// If the process may not have another thread.
+    /// If the thread cannot be spawned.
     pub(crate) fn start(bell: Bell, thread: &SyncThread) -> io::Result<Self> {
         Ok(Self {
             requests: thread.start()?,
@@ -121,8 +121,8 @@ impl Syncer {
             .is_some_and(|(_, taken)| taken == self.outcome.taken.load(SeqCst))
     }
 
-    /// Sleeps until this shard's sync ends, if it does so within [`LONGEST_WAIT`] of its start.
-    /// The doorbell does not ring then, so the shard must call [`Syncer::poll`] before it sleeps again.
+    /// Blocks until this shard's sync finishes, for up to [`LONGEST_WAIT`] from its start. A sync that finishes meanwhile sends no eventfd
+    /// wake-up, so the shard must call [`Syncer::poll`] before it sleeps again.
     pub(crate) fn wait(&mut self) {
         if let Some((began, _)) = self.began.filter(|_| self.is_busy())
             && let Some(left) = LONGEST_WAIT.checked_sub(began.elapsed())
@@ -145,7 +145,7 @@ impl Syncer {
         }
     }
 
-    /// The end of any shard's sync, once it has come.
+    /// Takes the result of a finished sync, whichever shard started it.
     #[inline]
     pub(crate) fn poll(&mut self) -> Option<Event> {
         let outcome = &self.outcome;
@@ -170,13 +170,13 @@ mod tests {
     use mio::{Events, Poll, Token, Waker};
 
     #[test]
-    fn a_sync_rings_the_doorbell_and_any_shard_may_take_its_result() {
+    fn a_finished_sync_wakes_its_shard_and_any_shard_may_take_the_result() {
         let mut poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
         let (bell, thread) = (mesh::<()>(&doorbells)[0].bell(), SyncThread::default());
         let mut shards = [(); 2].map(|()| Syncer::start(bell.clone(), &thread).unwrap());
-        // A device cannot be synced.
+        // Syncing `/dev/null` fails, which covers the error path.
         for (file, succeeds, taker) in [
             (File::open("/dev/null"), false, 0),
             (tempfile::tempfile(), true, 1),
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn the_doorbell_rings_only_if_the_shard_has_stopped_waiting_for_the_sync() {
+    fn the_poller_is_woken_only_if_the_shard_is_not_blocked_on_the_sync() {
         let mut poll = Poll::new().unwrap();
         let waker = Waker::new(poll.registry(), Token(0)).unwrap();
         let doorbells: Arc<[Doorbell]> = Arc::new([Doorbell::new(waker)]);
         let (bell, thread) = (mesh::<()>(&doorbells)[0].bell(), SyncThread::default());
         let mut shard = Syncer::start(bell, &thread).unwrap();
-        // The test passes each request on, and so decides when its sync can end.
+        // Intercept the requests to the thread, so that the test controls when each sync runs.
         let (requests, held) = channel();
         let to_thread = std::mem::replace(&mut shard.requests, requests);
         let (file, mut rung) = (

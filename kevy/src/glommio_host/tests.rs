@@ -1,5 +1,5 @@
-//! The host under a small machine of its own, over real sockets: what arrives is sent back. A line `big <n>` is answered
-//! with `n` bytes, a line `quit` with `bye` and a close.
+//! Tests the host with a small echo server over real sockets. The line `big <n>` is answered with `n` bytes,
+//! and `quit` with `bye` and a close.
 
 use super::listener::ListenAddress;
 use super::mesh::{Doorbell, mesh};
@@ -90,7 +90,7 @@ fn wait_limit(host: &GlommioHost) -> WaitLimit {
     }
 }
 
-/// The machine: per connection what came in as an unfinished line, and what is still to be sent.
+/// The echo server. For each connection it buffers the incomplete input line and the unsent output.
 #[derive(Default)]
 struct Echo {
     sessions: HashMap<Slot, (Vec<u8>, Vec<u8>)>,
@@ -130,7 +130,7 @@ impl Echo {
             match host.receive_bytes(slot, &mut buffer) {
                 Received::Bytes(count) => {
                     self.take(host, slot, &buffer[..count]);
-                    // The contract: a short read is the last one, the host tells if there is more.
+                    // Stop after a short read. The host guarantees another event if there is more to read.
                     if count < buffer.len() {
                         return;
                     }
@@ -188,7 +188,7 @@ fn pattern(index: usize) -> u8 {
     (index * 31 % 251) as u8
 }
 
-/// Runs the machine on one shard while `clients` runs, and checks that no connection is counted afterwards.
+/// Runs the echo server on one shard while `clients` runs, and checks that the connection count returns to zero.
 fn with_echo(listener: Listener, clients: impl FnOnce()) {
     let (mut parts, doorbells, count) = parts(vec![vec![listener]]);
     let shard = on_executor(parts.remove(0), |host| Echo::default().run(host));
@@ -235,7 +235,7 @@ fn a_reply_larger_than_every_buffer_arrives_whole() {
     const BYTES: usize = 24 * 1024 * 1024;
     let (listener, address) = tcp_listener();
     let read_slowly = |stream: &mut dyn Read| {
-        // The server has long filled the buffers between us by now.
+        // Give the server time to fill the socket buffers.
         std::thread::sleep(Duration::from_millis(30));
         let mut reply = vec![0; BYTES];
         stream.read_exact(&mut reply).unwrap();
@@ -374,7 +374,7 @@ fn bounce(window: u64, hops: u64, through_glommio: bool) {
 }
 
 #[test]
-fn no_message_waits_for_a_wake_up_that_is_lost() {
+fn no_wake_up_is_lost_while_two_shards_exchange_messages() {
     for (window, hops) in [(1, 2000), (4, 1000), (64, 200), (500, 40)] {
         bounce(window, hops, false);
     }

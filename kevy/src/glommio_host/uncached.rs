@@ -1,4 +1,4 @@
-//! Reads for the scrub. They bypass the page cache, which would hide what the disk holds and lose pages that others need.
+//! Reads for the background checksum scrub. They bypass the page cache, which would hide corruption on disk and evict useful pages.
 
 use bytes::Bytes;
 use kevy_log::fs::{FileDisk, read_fault};
@@ -8,10 +8,10 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// What `O_DIRECT` needs of the buffer's address.
+/// The buffer alignment that `O_DIRECT` requires.
 const ALIGNMENT_BYTES: usize = 4096;
 
-/// Does an operation with blocking calls.
+/// Performs a file operation with blocking calls. Reads use `O_DIRECT` if the file system supports it.
 pub(super) fn perform(directory: &Path, name: &str, action: DiskAction) -> DiskResult {
     let DiskAction::Read { offset, length } = action else {
         return FileDisk::new(directory).act(name, action);
@@ -34,7 +34,7 @@ fn read(path: &Path, flags: i32, offset: u64, length: usize) -> io::Result<Bytes
         let room = &mut buffer[start + filled..start + length];
         let count = file.read_at(room, offset + filled as u64)?;
         filled += count;
-        // Only the end of the file leaves a part of a block.
+        // A partial block means the end of the file.
         if count == 0 || !count.is_multiple_of(ALIGNMENT_BYTES) {
             break;
         }

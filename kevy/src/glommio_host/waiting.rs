@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 
 /// How often a busy shard drives glommio's rings at most: each time costs system calls.
 const DISK_INTERVAL: Duration = Duration::from_micros(200);
-/// Which part of a long turn's time a shard then waits for an operation on a file.
+/// After a long loop iteration, a shard waits for file I/O for up to 1/N of that iteration's duration.
 const DISK_SHARE: u32 = 16;
-/// How long it waits for that at most.
+/// The upper limit of that wait for file I/O.
 const LONGEST_DISK_WAIT: Duration = Duration::from_millis(5);
-/// A wait that is over sooner has found work without sleeping.
+/// A wait shorter than this is assumed to have found work without sleeping.
 const SHORTEST_SLEEP: Duration = Duration::from_micros(15);
-/// How often the mesh is looked at for each look at the poller, which is a system call.
+/// While busy-polling, the queues from other shards are checked this many times per `epoll_wait`, which is much more expensive.
 const MESH_LOOKS_PER_SPIN: u32 = 8;
 
 impl GlommioHost {
-    /// Collects what there is, waiting for the poller at most `timeout`; whether there is something to do.
+    /// Collects network, disk and shutdown events, waiting for up to `timeout`. Returns whether there is work to do.
     pub(super) fn collect(
         &mut self,
         timeout: Duration,
@@ -49,7 +49,8 @@ impl GlommioHost {
         let turn = self.clock.monotonic() - self.turn_began;
         self.wakeups.arm();
         executor::give_way().await;
-        // An operation is several round trips through the ring. After a long turn they get a share of the time, not a turn each.
+        // A file operation needs several `io_uring` round trips. After a long loop iteration, wait briefly so
+        // that each does not cost a whole one.
         let share = (turn / DISK_SHARE).min(LONGEST_DISK_WAIT);
         if share >= DISK_INTERVAL
             && self.outstanding.any()
@@ -135,7 +136,7 @@ impl GlommioHost {
         }
     }
 
-    /// Polls for as long as that has been paying lately; whether there is something to do now, and how long it took.
+    /// Busy-polls within the adaptive budget. Returns whether work was found, and the time spent.
     fn spin(
         &mut self,
         patience: WaitLimit,
@@ -143,7 +144,7 @@ impl GlommioHost {
     ) -> io::Result<(bool, Duration)> {
         let begin = self.clock.monotonic();
         let budget = self.spin_for(patience).begin();
-        // glommio's operations end only by giving way to it, and a sync may need this core.
+        // Do not spin during file I/O: glommio's operations progress only when this task yields, and an fsync may need this core.
         if self.awaits_disk() {
             return Ok((false, Duration::ZERO));
         }
@@ -161,7 +162,7 @@ impl GlommioHost {
         Ok((false, now - begin))
     }
 
-    /// Lets requests gather if that has been paying lately; whether there is something to do now.
+    /// Sleeps briefly to let requests accumulate, if recent pauses were productive. Returns whether there is work to do.
     fn pause(&mut self, patience: WaitLimit, events: &mut Vec<Event>) -> io::Result<bool> {
         let is_awaited = patience.expects_messages || self.awaits_disk();
         let Some(moderation) = &mut self.moderation else {
@@ -185,12 +186,12 @@ impl GlommioHost {
         })
     }
 
-    /// Sleeps once, until something happens or `timeout` is over; whether there is something to do.
+    /// Sleeps until an event arrives or `timeout` expires. Returns whether there is work to do.
     async fn park(&mut self, timeout: Duration, events: &mut Vec<Event>) -> io::Result<bool> {
         let timeout = timeout.min(LONGEST_PARK);
         self.mesh.doorbell().flag().announce();
         let woken = if self.mesh.has_messages() {
-            // The shard counts on each wait to look at the connections.
+            // Do not sleep, but still poll the sockets, because the shard relies on every wait to do so.
             self.collect(Duration::ZERO, events)
         } else if self.outstanding.any() {
             self.park_in_glommio(timeout, events).await
@@ -211,7 +212,7 @@ impl GlommioHost {
         let sleep = async {
             match readiness {
                 Ok(readiness) => executor::sleep_until_readable(readiness, timeout).await,
-                // No descriptor is left to await the poller with, so it is polled.
+                // Duplicating the epoll descriptor failed, so sleep briefly and poll it afterwards.
                 Err(_) => glommio::timer::sleep(timeout.min(DISK_INTERVAL)).await,
             }
         };

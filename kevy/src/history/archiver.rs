@@ -1,4 +1,5 @@
-//! The threads that trim and compress a server's history. Compressing takes only idle time, so trimming has a thread of its own.
+//! The threads that delete and compress the old log files kept for `kevy restore`. Compression runs at idle
+//! priority, so deletion has its own thread.
 
 use super::compress::compress;
 use super::{priority, time};
@@ -14,14 +15,14 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How often the age of the files and the free space are looked at.
+/// The interval between checks of file ages and free disk space.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The most threads that compress. Together they are about as fast as a disk.
 const MOST_THREADS: usize = 4;
-/// How long compressing rests after a failure.
+/// The delay before compression continues after a failure.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// Keeps the history until it is dropped.
+/// Trims and compresses the retained log files in the background, until it is dropped.
 pub(crate) struct Archiver {
     work: Arc<Work>,
     thread: Option<JoinHandle<()>>,
@@ -59,7 +60,7 @@ impl Archiver {
 }
 
 impl Drop for Archiver {
-    /// A busy machine may not run the compressing thread for long, so only the other one is awaited.
+    /// Joins only the trimming thread. The compression threads have idle priority, and may not be scheduled for a long time.
     fn drop(&mut self) {
         self.work.is_stopped.store(true, SeqCst);
         self.work.archive.wake();
@@ -114,7 +115,7 @@ impl Work {
         }
     }
 
-    /// Compresses on several threads. The newest segments come first, because they stay longest.
+    /// Compresses segments on several threads, newest first, because those will be retained longest.
     fn compress_all(&self, segments: &[Name]) {
         priority::run_only_when_idle();
         let cores = std::thread::available_parallelism().map_or(1, usize::from);

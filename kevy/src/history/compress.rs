@@ -8,7 +8,7 @@ use std::path::Path;
 
 const LEVEL: i32 = 1;
 
-/// Replaces the segment. It is left as it is if that fails, or once it is not wanted.
+/// Replaces a log segment with its compressed form. The original stays if that fails, or if `is_wanted` turns false.
 pub(super) fn compress(
     directory: &Path,
     name: Name,
@@ -27,7 +27,7 @@ pub(super) fn compress(
         .and_then(|()| fs::rename(&temporary, &target))
         .inspect_err(|_| _ = fs::remove_file(&temporary))?;
     sync_directory(directory)?;
-    // A segment that was removed or set aside meanwhile must not come back.
+    // If the original was deleted or moved away meanwhile, delete the compressed file too, so that the segment does not reappear.
     fs::remove_file(source).or_else(|_| fs::remove_file(target))
 }
 

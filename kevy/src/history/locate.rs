@@ -1,4 +1,4 @@
-//! Finds a moment in the sources, and rebuilds the keys from the best copy of each scope.
+//! Finds the restore point in a data directory or a backup, and rebuilds the keys from the most up-to-date copy of each scope.
 
 use super::Outcome;
 use super::source::{Source, show_ranges};
@@ -9,12 +9,11 @@ use kevy_log::{Opener, at_once};
 use kevy_proto::domain::Contents;
 use std::collections::BTreeMap;
 
-/// A source that covers the moment.
+/// One server's history, with the point up to which to replay it.
 pub(super) struct Located {
     source: Source,
     cut: Cut,
-    /// The operator has named a position in this source. It takes precedence over more advanced sources, which may
-    /// contain the mistake.
+    /// `--before` named a position in this source. It takes precedence over more advanced ones, which may contain the write to be undone.
     is_named: bool,
 }
 
@@ -30,11 +29,11 @@ fn scan(source: &mut Source, moment: Moment) -> Timeline {
     timeline
 }
 
-/// The sources that cover `time`, and the ranges of all.
+/// Returns the sources that cover `time`, and a description of the time ranges of all sources for error messages.
 fn covering(sources: Vec<Source>, time: u64) -> Outcome<(Vec<Located>, String)> {
     let (mut located, mut ranges) = (Vec::new(), Vec::new());
     for mut source in sources {
-        // Check the cheap bounds before scanning, since a backup can hold weeks of tracks.
+        // Check the cheap time bounds before scanning, since a backup can hold weeks of logs.
         let (first, last) = source.bounds();
         if !source.prefix.is_empty()
             && (1..=last).contains(&first)
@@ -106,7 +105,7 @@ pub(super) fn at_time(mut sources: Vec<Source>, mut time: u64) -> Outcome<Vec<Lo
     }
 }
 
-/// The other tracks of a backup are cut at the time of that position.
+/// Locates the position given with `--before`. The other sources of a backup are restored to the timestamp of that position.
 pub(super) fn before_position(mut sources: Vec<Source>, text: &str) -> Outcome<Vec<Located>> {
     let unknown = || {
         format!(
@@ -153,7 +152,7 @@ impl Located {
     }
 }
 
-/// By prefix, the term and the offset of each copy that is whole. Without scopes there is only the empty prefix.
+/// Maps each scope prefix to the (term, offset) of its data, or to `None` if that is incomplete. Without scopes, the only prefix is empty.
 fn ranks(state: &State) -> BTreeMap<String, Option<(u64, u64)>> {
     let Some(copies) = state.copies() else {
         let rank = state
@@ -175,7 +174,7 @@ fn ranks(state: &State) -> BTreeMap<String, Option<(u64, u64)>> {
         .collect()
 }
 
-/// Returns states without common keys.
+/// Replays the chosen sources. Each resulting state keeps only the scopes for which it was chosen, so their keys are disjoint.
 pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec<State>> {
     if let [only] = &mut located[..]
         && only.source.prefix.is_empty()
@@ -196,7 +195,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
         .filter(|(index, _)| chosen.values().any(|chosen| chosen == index))
     {
         let mut state = track.restore(Some(opener))?;
-        // In byte order, the longest prefix of a key is the last.
+        // The map is sorted bytewise, so the last matching prefix is the longest.
         retain(&mut state, |entry| {
             chosen
                 .iter()
@@ -209,7 +208,7 @@ pub(super) fn rebuild(mut located: Vec<Located>, opener: &Opener) -> Outcome<Vec
     Ok(states)
 }
 
-/// By prefix, the track with the best copy.
+/// Maps each scope prefix to the index of the source to restore it from: the one named by `--before`, or else the most up to date.
 fn choose(located: &mut [Located]) -> Outcome<BTreeMap<String, usize>> {
     const REMEDY: &str = "Choose another time, or give the directory of one track as --from";
     let all = located

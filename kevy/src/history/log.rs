@@ -1,4 +1,4 @@
-//! `kevy log`: the effects in the history, one to a line.
+//! `kevy log` prints the logged writes, one per line.
 
 use super::source::Source;
 use super::time::{parse_time, show};
@@ -159,7 +159,7 @@ fn json_word(word: &[u8]) -> Value {
     str::from_utf8(word).map_or_else(|_| json!({"hex": hex()}), Value::from)
 }
 
-/// Quotes a word as `redis-cli` reads it, so that none can begin a line or command a terminal.
+/// Writes an argument, quoted in `redis-cli` syntax if needed, so that it cannot inject line breaks or terminal escape sequences.
 fn write_word(out: &mut impl Write, word: &[u8]) -> io::Result<()> {
     let is_plain = |letter: char| letter.escape_debug().len() == 1;
     if let Ok(text) = str::from_utf8(word)

@@ -1,4 +1,5 @@
-//! Going back in time: the threads that keep a server's history, and the commands that copy and read it (docs/RECOVERY.md).
+//! Point-in-time recovery: the threads that manage a server's old log files, and the subcommands that copy
+//! and read them (docs/RECOVERY.md).
 
 mod archiver;
 mod compress;
@@ -20,7 +21,7 @@ pub(crate) use source::is_backup;
 pub(crate) use time::{parse_duration, show};
 pub(crate) use verify::verify;
 
-/// The commands only print their errors.
+/// A result with a type-erased error, since the subcommands only print their errors.
 pub(crate) type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// Prints an error of a command.

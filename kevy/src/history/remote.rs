@@ -1,4 +1,4 @@
-//! The files of a running server, over its client port.
+//! Reads a running server's log files over its client port, with `BACKUP.HEAD` and `BACKUP.READ`.
 
 use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::info::Info;
@@ -19,7 +19,7 @@ impl Remote {
         )))
     }
 
-    /// A null reply is the error `NotFound`.
+    /// Sends a request and returns its bulk reply. A null reply becomes a `NotFound` error.
     fn ask(&mut self, words: &[&str]) -> io::Result<Vec<u8>> {
         let line = call(&mut self.0, words)?;
         if line == b"$-1" {

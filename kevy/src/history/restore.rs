@@ -73,7 +73,7 @@ impl Restore {
         self.dir.is_none() && self.output() == Path::new(STANDARD_STREAM)
     }
 
-    /// Points out the copies that were set aside, which hold the history from before then.
+    /// Suggests the `kevy.replaced.*` subdirectories as `--from`. They hold the history from before the server's data was replaced.
     fn name_copies(&self) {
         for entry in self.from.read_dir().into_iter().flatten().flatten() {
             if entry

@@ -1,4 +1,5 @@
-//! What the commands read: a data directory, or the tracks of a backup. Nothing here writes or locks.
+//! The input of `kevy log`, `restore` and `check`: a data directory, or the *tracks* of a backup. A track is a subdirectory with one
+//! snapshot and the log that follows it. Nothing here writes or locks.
 
 use super::Outcome;
 use super::time::show;
@@ -11,18 +12,18 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-/// Marks the directory of a backup, and has the addresses of its servers.
+/// The file that marks a directory as a backup, and stores the addresses of its servers.
 pub(super) const BACKUP_FILE: &str = "kevy.backup";
-/// Begins the name of a track: `track-<unix ms>-<server>`.
+/// The name prefix of a backup's subdirectories: `track-<unix ms>-<server>`.
 pub(super) const TRACK_PREFIX: &str = "track-";
-/// So many files of a data directory are opened at once, so that its server cannot take them away.
+/// Up to this many files of a data directory are opened up front, so that they stay readable if its server deletes them.
 const MOST_HELD_FILES: usize = 512;
 
 pub(crate) fn is_backup(directory: &Path) -> bool {
     directory.join(BACKUP_FILE).exists()
 }
 
-/// The names of a backup's tracks, the oldest first.
+/// The names of a backup's `track-*` subdirectories, oldest first.
 pub(super) fn tracks(directory: &Path) -> io::Result<Vec<String>> {
     let entries = directory.read_dir()?.collect::<io::Result<Vec<_>>>()?;
     let names = entries
@@ -37,7 +38,7 @@ pub(super) fn tracks(directory: &Path) -> io::Result<Vec<String>> {
 
 /// The history of one server.
 pub(super) struct Source {
-    /// What its positions begin with: nothing, or the name of its track and a colon.
+    /// The prefix of this source's positions in `kevy log`: empty for a data directory, or `<subdirectory>:` in a backup.
     pub(super) prefix: String,
     pub(super) listing: Listing,
     pub(super) files: Files,

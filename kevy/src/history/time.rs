@@ -1,4 +1,4 @@
-//! Times as operators write and read them. Within, they are Unix milliseconds.
+//! Parses and formats times for the command line. Internally they are Unix milliseconds.
 
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
@@ -9,7 +9,7 @@ pub(super) fn now() -> u64 {
     Timestamp::now().as_millisecond().max(0) as u64
 }
 
-/// In RFC 3339, in UTC.
+/// Formats Unix milliseconds as RFC 3339 in UTC. A time beyond the valid range is shown as "now".
 pub(crate) fn show(time: u64) -> String {
     Timestamp::from_millisecond(time.min(i64::MAX as u64) as i64)
         .map_or("now".into(), |time| format!("{time:.3}"))

@@ -8,7 +8,7 @@ use kevy_log::history::{Timeline, verify_snapshots};
 use std::fmt::Write;
 use std::path::Path;
 
-/// Returns a line for each source and for each fault, and whether there is no fault.
+/// Verifies the files that `kevy restore` needs. Returns a report with a line per source and per error, and whether all are intact.
 pub(crate) fn verify(directory: &Path) -> Outcome<(String, bool)> {
     let (mut text, mut is_whole) = (String::new(), true);
     for Source {

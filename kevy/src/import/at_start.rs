@@ -27,7 +27,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// What a server without a log begins with.
+/// The initial keys and function libraries of a server that runs without a log.
 pub(crate) struct Preload {
     keyspace: Keyspace,
     libraries: Vec<RequestBuffer>,
@@ -41,7 +41,7 @@ impl Preload {
         }
     }
 
-    /// Hands the keys and libraries to shard 0, which has not had a turn yet.
+    /// Passes the keys and libraries to shard 0, before its event loop starts.
     pub(crate) fn put_into(mut self, shard: &mut Shard) -> io::Result<()> {
         for request in &self.libraries {
             let loaded = shard.preload_library(request.args());
@@ -54,8 +54,8 @@ impl Preload {
     }
 }
 
-/// Loads the first of Redis's files `names`, if the data directory has any and no data. With a log they become the directory's data, and the
-/// directory must be locked; without one they are returned.
+/// Loads the first existing Redis file in `names`, unless the directory already has kevy data. With the log on, the keys are written to
+/// the directory, which must be locked. With the log off, they are returned.
 pub(super) fn load_redis_files(
     settings: &Settings,
     names: &[String],
@@ -97,7 +97,7 @@ pub(super) fn load_redis_files(
         }
         (Contents::NoData | Contents::Interrupted, Some(source)) => source,
     };
-    // The group would take the file's keys for the copy that this member has vouched for.
+    // A member with election state must not import, or the group would mistake the file's keys for data that the member has acknowledged.
     let mut state = [BALLOT_FILE, SCOPE_MEMORY_FILE].into_iter();
     if settings.cluster.peers.is_some()
         && let Some(state) = state.find(|name| directory.join(name).exists())
@@ -123,7 +123,7 @@ pub(super) fn load_redis_files(
     })
 }
 
-/// Whether this is a member that has neither imported anything nor joined its group. An import leaves snapshots.
+/// Whether this is a group member that has neither joined its group nor imported anything, which would have left a snapshot.
 fn is_new_to_group(settings: &Settings, directory: &Path) -> bool {
     let marks = [GROUP_FILE, SCOPE_MEMORY_FILE];
     let is_mark = |name: &String| name.ends_with(".snapshot") || marks.contains(&name.as_str());
@@ -136,7 +136,7 @@ fn is_new_to_group(settings: &Settings, directory: &Path) -> bool {
         }
 }
 
-/// After a trial of kevy, Redis may have run in the directory again.
+/// Warns about Redis files that are newer than kevy's data, as when Redis has run here again after a trial of kevy.
 fn warn_of_newer_files(directory: &Path, names: &[String]) {
     let layout = last_change(&directory.join(LAYOUT_FILE));
     for path in names.iter().map(|name| directory.join(name)) {
@@ -149,7 +149,7 @@ fn warn_of_newer_files(directory: &Path, names: &[String]) {
     }
 }
 
-/// When a file was written, or the newest file of a directory.
+/// The modification time of a file, or of the newest file in a directory.
 pub(super) fn last_change(path: &Path) -> Option<SystemTime> {
     match path.read_dir() {
         Ok(entries) => entries
@@ -159,7 +159,7 @@ pub(super) fn last_change(path: &Path) -> Option<SystemTime> {
     }
 }
 
-/// An empty directory holds no data; whatever else has one of the names is loaded or refused.
+/// Whether `path` exists and is not an empty directory.
 fn is_there(path: &Path) -> bool {
     match path.read_dir() {
         Ok(mut entries) => entries.next().is_some(),
@@ -167,8 +167,8 @@ fn is_there(path: &Path) -> bool {
     }
 }
 
-/// Servers that load the same files get histories with a common first branch, so a new group knows that their data is related.
-/// Keys may expire between their starts. The second branch therefore differs, which makes a replica ask for a full sync.
+/// Builds the replication position of imported data. The first history id is a hash of the files, so a new group can tell that its members
+/// loaded the same data. The second is random and forces a full sync, because keys may expire between the members' starts.
 fn first_position(source: &Source) -> Result<Position, TransferError> {
     let mut history = History::begin(HistoryId(source.fingerprint()?.into()), Epoch(0), 1);
     let own = u128::from(HostEntropy.next_u64()) << 64 | u128::from(HostEntropy.next_u64());

@@ -1,4 +1,4 @@
-//! Which data a start loads, if the directory has several kinds: kevy's log, the RDB file that it saves, Redis's files.
+//! Chooses the data to load at startup, if the directory has several of: kevy's log, an RDB file saved by kevy, and Redis's files.
 
 use super::at_start::{Preload, last_change, load, load_redis_files};
 use crate::glommio_host::clock::HostClock;
@@ -22,7 +22,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The auxiliary records that kevy begins an RDB file with lie within this many bytes.
 const HEAD_BYTES: u64 = 256;
 
-/// With a log, makes the directory's data of the files that count, if it has none. Without one, returns what the server begins with.
+/// With the log on, imports RDB or AOF files if the directory has no kevy data. With the log off, returns the data to start with.
 pub(crate) fn load_at_start(
     settings: &Settings,
     directory: &ServerDirectory,
@@ -60,7 +60,7 @@ pub(crate) fn load_at_start(
     let (keyspaces, mut libraries) =
         block_on(load_with_libraries(&mut FileDisk::new(path), &opener))
             .map_err(|fault| refusal(fault.to_string()))?;
-    // A checkpoint names files of this log, so it has to be moved away together with them.
+    // A resync checkpoint refers to this log's files. If there is one, the next save must move both away instead of deleting the log.
     if !path
         .join(CHECKPOINT_FILE)
         .metadata()
@@ -72,7 +72,7 @@ pub(crate) fn load_at_start(
     Ok(keyspaces.into_iter().map(preload).collect())
 }
 
-/// Redis prefers its append-only files. But kevy does not keep those up, so a file that it has saved since comes first.
+/// Orders the candidate files by precedence. Redis prefers the AOF, but kevy does not update it, so a newer RDB saved by kevy wins.
 fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, String> {
     let (mut names, dump) = (
         settings.persistence.redis_files.clone(),
@@ -100,7 +100,7 @@ fn by_precedence(directory: &Path, settings: &Settings) -> Result<Vec<String>, S
     Ok(names)
 }
 
-/// The end of the second in which kevy began an RDB file, unless another program wrote it.
+/// The `ctime` of an RDB file, rounded up to the next second, or `None` if kevy did not write the file.
 fn saved_by_kevy(dump: &Path) -> Option<SystemTime> {
     let mut start = Vec::new();
     File::open(dump)

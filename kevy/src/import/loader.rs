@@ -1,7 +1,7 @@
 //! Loads Redis's files into a keyspace.
 //!
-//! Keys of an RDB file are put in as they are; requests of an append-only file are carried out by the engine's own commands.
-//! All of it happens in one keyspace, so that a request may name keys of any shard.
+//! Keys of an RDB file are inserted directly, and the commands of an AOF are executed by the engine. Everything goes into one keyspace, so
+//! that a command may use keys of any shard.
 
 use super::newer::{self, Skipped};
 use super::placing::Placing;
@@ -22,10 +22,9 @@ use kevy_proto::resp::{Args, ErrorReply, RequestBuffer};
 use kevy_proto::time::Now;
 use std::path::Path;
 
-/// The estimated bytes of keys that are kept in memory before they are written, if no later request
-/// can change them.
+/// Loaded keys are flushed to disk when they reach this estimated size, unless AOF commands that could change them follow.
 const MEMORY_BYTES: usize = 64 << 20;
-/// Commands of append-only files that change nothing that kevy has.
+/// AOF commands that are skipped, because they affect no state that kevy stores.
 const NOT_KEPT: [&[u8]; 5] = [
     b"SCRIPT",
     b"PUBLISH",
@@ -41,7 +40,7 @@ pub(super) struct Loader {
     now: Now,
     commands: CommandTable,
     replayer: Replayer,
-    /// The one database to take, as database 0. Otherwise all keep their numbers.
+    /// The `--database` to import, as database 0. With `None`, all databases are imported under their own numbers.
     chosen: Option<u64>,
     /// The database that the next keys and requests belong to.
     current: u64,
@@ -54,19 +53,19 @@ pub(super) struct Loader {
     /// Writes keys to the data directory: early if no later request can change them, and otherwise
     /// at the end.
     placing: Option<Placing>,
-    /// How much is in memory before it is written.
+    /// The memory usage at which loaded keys are flushed to disk.
     pub(super) memory_bytes: usize,
 }
 
-/// Why a request is not carried out.
+/// Why an AOF command cannot be replayed.
 enum Refusal {
     /// The command replied with this error.
     Reply(ErrorReply),
-    /// The request moves keys from one database to another, and only one is taken.
+    /// The command moves keys between databases, but `--database` imports only one.
     BetweenDatabases,
     /// It is a command that does not belong into an append-only file.
     Misplaced,
-    /// The request writes a key of this type.
+    /// The command writes a key of this type, which kevy does not support.
     Unsupported(String),
 }
 
@@ -94,24 +93,24 @@ impl Loader {
         }
     }
 
-    /// Lets keys be written to `placing` as they are read, where that is possible: those of an RDB file, unless requests follow it.
+    /// Streams keys to `placing` while they are read. That is possible only for an RDB file that no AOF commands follow.
     pub(super) fn place_in(mut self, placing: Placing) -> Self {
         self.placing = Some(placing);
         self
     }
 
-    /// Says whether keys of types that kevy does not have are left out. Otherwise they end the import.
+    /// Sets whether keys of unsupported types are skipped. Otherwise they fail the import.
     pub(super) fn skip_unsupported(mut self, skips: bool) -> Self {
         self.skipped = skips.then(Skipped::default);
         self
     }
 
-    /// How many keys there are.
+    /// The number of keys loaded so far, in memory and on disk.
     fn keys(&self) -> usize {
         self.keyspace.len() + self.placing.as_ref().map_or(0, Placing::keys)
     }
 
-    /// Loads a file. Only if it is the last may it be an append-only file whose end is missing.
+    /// Loads an RDB file or an AOF. A truncated AOF is accepted only if `is_last`.
     pub(super) fn load(
         &mut self,
         path: &Path,
@@ -142,8 +141,7 @@ impl Loader {
         self.load_requests(aof, &rest, &mut pieces, is_last, progress)
     }
 
-    /// Loads an RDB file. If an append-only file goes on behind it: where that begins, and those of its bytes that were
-    /// read already.
+    /// Loads an RDB file. If it is the preamble of an AOF, returns the offset of the commands, and the bytes of them already read.
     fn load_keys(
         &mut self,
         first: &[u8],
@@ -187,7 +185,7 @@ impl Loader {
         }
     }
 
-    /// Writes the keys in memory, if there are many and no request follows that might concern them.
+    /// Flushes the loaded keys to disk if they reach `memory_bytes`, unless AOF commands follow that might use them.
     fn place_if_many(&mut self, is_followed: bool) -> Result<(), TransferError> {
         match &mut self.placing {
             Some(placing) if !is_followed && self.keyspace.used_bytes() >= self.memory_bytes => {
@@ -268,7 +266,7 @@ impl Loader {
             .restore_access(&item.key, access, self.now.unix);
     }
 
-    /// Carries out the requests of an append-only file, of which `first` was read already.
+    /// Replays the commands of an AOF. `first` holds the bytes that were already read.
     fn load_requests(
         &mut self,
         mut reader: AofReader,
@@ -438,7 +436,7 @@ pub(super) struct Loaded {
     pub(super) libraries: Vec<RequestBuffer>,
     /// The destination of the keys and the libraries.
     pub(super) placing: Option<Placing>,
-    /// What was done.
+    /// The statistics of the import.
     pub(super) report: Report,
 }
 

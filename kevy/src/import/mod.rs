@@ -1,16 +1,16 @@
 //! `kevy import`: keys of a Redis RDB file, append-only file or append-only directory become a data directory.
 //!
-//! Plain files, read from the start to the end by one thread; no executor runs. What goes wrong ends the import: a data
-//! directory counts when everything was read, or nothing of it is left. Keys of an RDB file are written as they are read, so that
-//! it may be larger than the memory; those of append-only files, whose requests may concern any key, are in memory until the end.
+//! One thread reads the files sequentially with blocking I/O. Any error aborts the import, and removes its output. Keys of an RDB file are
+//! written as they are read, so the file may be larger than memory. Keys of an AOF stay in memory until the end, because a later command
+//! may use any of them.
 //!
 //! * [`source`]: which files are to be read;
-//! * [`loader`]: what their bytes do to a keyspace;
+//! * [`loader`]: loads them into a keyspace;
 //! * [`newer`]: requests of Redis 8 that kevy has no command for;
-//! * [`target`]: the data directory, and what a crash leaves of it;
-//! * [`at_start`]: the same for a server that finds such files in its directory; [`choosing`]: whether it does;
-//! * [`placing`]: keys on their way into the data directory;
-//! * [`report`]: what was read, what was left out, in words.
+//! * [`target`]: prepares the data directory, and cleans up after an interrupted import;
+//! * [`at_start`]: imports Redis's files when a server starts; [`choosing`]: decides which data it loads;
+//! * [`placing`]: writes keys to the data directory;
+//! * [`report`]: summarizes the imported and the skipped data.
 
 mod at_start;
 mod choosing;
@@ -78,12 +78,12 @@ impl Import {
         let source = Source::find(&self.source)?;
         refuse_used(&self.dir, &self.source)?;
         let _lock = data_directory::lock(&self.dir)?;
-        // A server or another import may have had the directory in between.
+        // Check again under the lock, since a server or another import may have written to the directory meanwhile.
         refuse_used(&self.dir, &self.source)?;
         self.write(&source, None)
     }
 
-    /// Makes the data of the directory, which is locked and has none.
+    /// Imports `source` into the data directory, which must be locked and hold no kevy data.
     fn write(&self, source: &Source, position: Option<&Position>) -> Result<Report, TransferError> {
         let opener = Self::opener();
         target::make(&self.dir, || {
@@ -125,7 +125,7 @@ impl Import {
     }
 }
 
-/// Makes a new data directory of `keyspaces`, which are left empty, and of the requests that load function `libraries`.
+/// Creates a data directory from `keyspaces`, which are drained, and from the `FUNCTION LOAD` requests in `libraries`.
 pub(crate) fn write_directory(
     directory: &std::path::Path,
     keyspaces: &mut [kevy_engine::Keyspace],

@@ -12,7 +12,7 @@ use kevy_proto::log::MAX_DATABASES;
 use kevy_proto::resp::Args;
 use std::collections::BTreeMap;
 
-/// The keys that are left out, with their types. Later requests may still rename, copy or replace them.
+/// The keys skipped for their unsupported types, with those types. Later AOF commands may still rename, copy or replace them.
 #[derive(Debug, Default)]
 pub(super) struct Skipped(BTreeMap<(u32, Vec<u8>), String>);
 
@@ -26,7 +26,7 @@ impl Skipped {
         self.0.values()
     }
 
-    /// Notes what a request does to the keys that are left out; says whether that is all it does.
+    /// Applies a command's effect to the set of skipped keys. Returns true if the command is thereby handled, and must not be executed.
     pub(super) fn follow(
         &mut self,
         command: &Command,
@@ -70,7 +70,7 @@ impl Skipped {
                     self.0.insert((at.map_or(of, |at| pair[1 - at]), key), kind);
                 }
             }
-            // A change of the deadline.
+            // Commands such as `EXPIRE` change only the TTL, so the key stays skipped.
             Kind::Update if command.group == "generic" => {}
             // Any other successful request on a skipped key has removed or replaced it.
             _ => {

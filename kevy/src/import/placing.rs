@@ -1,7 +1,7 @@
-//! Keys on their way into the data directory: each is written to the snapshot, and then forgotten.
+//! Writes imported keys to the data directory's snapshot, and drops them from memory.
 //!
-//! What is remembered is a fingerprint of each key, 16 bytes: an RDB file that holds a key twice is damaged, and must not
-//! become a directory that no server accepts.
+//! A 16-byte fingerprint of each key is kept to detect duplicates. A damaged RDB file could otherwise produce
+//! a snapshot that holds a key twice, which no server would load.
 
 use crate::transfer::TransferError;
 use foldhash::quality::FixedState;
@@ -17,10 +17,10 @@ use std::hash::BuildHasher;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How many keys are placed at a time.
+/// The number of keys that one scan step takes from the keyspace.
 const KEYS_PER_STEP: usize = 1024;
 
-/// A data directory that is being made.
+/// Writes a new data directory.
 pub(super) struct Placing {
     directory: PathBuf,
     disk: FileDisk,
@@ -30,7 +30,7 @@ pub(super) struct Placing {
 }
 
 impl Placing {
-    /// Begins a directory in `directory`, which exists and is empty.
+    /// Starts writing to `directory`, which must exist and hold no kevy data.
     pub(super) fn new(directory: &Path, opener: &Opener, position: Option<&Position>) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -58,7 +58,7 @@ impl Placing {
         })
     }
 
-    /// Completes the data directory, with the libraries of functions that `libraries` load.
+    /// Checks for duplicate keys, writes the function `libraries`, and completes the data directory.
     pub(super) fn finish(mut self, libraries: &[RequestBuffer]) -> Result<(), TransferError> {
         self.fingerprints.sort_unstable();
         let mut pairs = self.fingerprints.windows(2);

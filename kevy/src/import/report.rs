@@ -1,4 +1,4 @@
-//! What was read and what was left out.
+//! The summary of the data that an import has loaded and skipped.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -6,33 +6,33 @@ use std::fmt::{self, Display, Formatter};
 /// Counts of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
-    /// Keys that are there at the end.
+    /// The number of keys imported.
     pub(super) keys: u64,
-    /// Libraries of functions that are there at the end.
+    /// The number of function libraries imported.
     pub(super) libraries: u64,
-    /// Requests of append-only files that were carried out.
+    /// The number of AOF commands replayed.
     pub(super) requests: u64,
     /// Keys that had expired.
     pub(super) expired: u64,
-    /// Keys without elements, left by faults of old versions of Redis.
+    /// Empty collections, which bugs in old versions of Redis have left.
     pub(super) empty: u64,
-    /// Scripts, messages and keys of unsupported types: each name with how often it was met.
+    /// The number of skipped items of each kind, such as `SCRIPT` and `PUBLISH` commands and keys of unsupported types.
     pub(super) not_kept: BTreeMap<String, u64>,
-    /// Keys in RDB files, and requests in append-only files, of each other database.
+    /// The RDB keys and AOF commands skipped in each database other than `--database`.
     pub(super) elsewhere: BTreeMap<u64, Elsewhere>,
-    /// Bytes at the end of the last append-only file that are no whole request or transaction.
+    /// The length of an incomplete command or transaction at the end of the last AOF.
     pub(super) torn_bytes: u64,
-    /// Bytes behind the end of an RDB file.
+    /// The number of bytes after the end marker of an RDB file.
     pub(super) trailing_bytes: u64,
     /// RDB files without a checksum.
     pub(super) unchecked: u64,
     /// The version of an RDB file that is newer than those that are known.
     pub(super) newer_version: Option<u16>,
-    /// Requests that may have stored another result than on their server, and the first with its key.
+    /// The number of commands whose result here may differ from that on the source server, and the name and key of the first.
     pub(super) ambiguous: Option<(u64, String)>,
 }
 
-/// What there is in another database.
+/// The number of keys and commands skipped in one database that is not imported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Elsewhere {
     pub(super) keys: u64,
@@ -40,12 +40,12 @@ pub(super) struct Elsewhere {
 }
 
 impl Report {
-    /// Counts something that kevy does not keep.
+    /// Counts one skipped item of the kind `what`.
     pub(super) fn not_kept(&mut self, what: &str) {
         *self.not_kept.entry(what.to_owned()).or_default() += 1;
     }
 
-    /// What there is in other databases, in words.
+    /// Describes the skipped databases, for the report.
     pub(super) fn elsewhere(&self) -> String {
         let words = self.elsewhere.iter().map(|(database, found)| {
             let mut parts = Vec::new();

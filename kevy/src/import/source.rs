@@ -18,7 +18,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Finds the files behind `path`: itself, or those that the manifest in it names.
+    /// Resolves `path` to the files to read: the file itself or, for a directory, the files that its AOF manifest lists.
     pub(super) fn find(path: &Path) -> Result<Self, TransferError> {
         if path == Path::new(STANDARD_STREAM) {
             return Ok(Self {
@@ -57,7 +57,7 @@ impl Source {
         Ok(hasher.finish())
     }
 
-    /// The files in order; only of the last may the end be missing.
+    /// The files in load order, each with whether it is the last. Only the last may be truncated.
     pub(super) fn files(&self) -> impl Iterator<Item = (&Path, bool)> {
         let last = self.files.len().saturating_sub(1);
         let files = self.files.iter().enumerate();

@@ -1,4 +1,4 @@
-//! The data directory of an import. A marker is there while it is written, so that what a crash leaves is known for what it is.
+//! The target directory of an import. A marker file exists during the import, so that the leftovers of a crash can be recognized.
 
 use crate::startup::StartError;
 use crate::transfer::TransferError;
@@ -15,11 +15,11 @@ const HARMLESS: [&str; 2] = [LOCK_FILE, "lost+found"];
 /// What a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contents {
-    /// Nothing of kevy's.
+    /// No kevy data files.
     NoData,
-    /// What an import left that did not end.
+    /// The leftovers of an interrupted import.
     Interrupted,
-    /// Log or snapshot files without a layout.
+    /// Log or snapshot files, but no `kevy.layout`.
     Orphans,
     /// A data directory.
     Data,
@@ -62,7 +62,7 @@ pub(crate) fn refuse_used(directory: &Path, source: &Path) -> Result<(), Transfe
     }
 }
 
-/// Lets `write` make the data in `directory`, which is locked and has none. If that fails, nothing of it is left.
+/// Runs `write` to fill `directory`, which must be locked and hold no kevy data. If it fails, its files are removed.
 pub(super) fn make<T>(
     directory: &Path,
     write: impl FnOnce() -> Result<T, TransferError>,
@@ -79,7 +79,7 @@ pub(super) fn make<T>(
     made
 }
 
-/// Removes the marker, if there is one. Beside a layout it means nothing, so a failure does no harm.
+/// Removes the marker of an unfinished import. A failure is harmless, because the marker is ignored once `kevy.layout` exists.
 pub(super) fn remove_marker(directory: &Path) {
     let _ = fs::remove_file(directory.join(MARKER_FILE));
 }
@@ -87,7 +87,7 @@ pub(super) fn remove_marker(directory: &Path) {
 /// Removes what an import has written, durably.
 fn remove_data(directory: &Path) -> io::Result<()> {
     let mut names = names(directory)?;
-    // The layout goes first, because with it a partly removed directory would count as data.
+    // Remove `kevy.layout` first, so that a partly removed directory is not mistaken for valid data.
     names.sort_by_key(|name| name != LAYOUT_FILE);
     for name in names {
         let is_layout = name.strip_suffix(TEMPORARY_SUFFIX).unwrap_or(&name) == LAYOUT_FILE;
@@ -98,7 +98,7 @@ fn remove_data(directory: &Path) -> io::Result<()> {
     kevy_log::fs::sync_directory(directory)
 }
 
-/// What is in `directory`, which need not exist.
+/// The file names in `directory`, or none if it does not exist.
 fn names(directory: &Path) -> io::Result<Vec<String>> {
     if !directory.exists() {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! What becomes of files, well made and not; the files of a real Redis are read in the tests package.
+//! Tests the import of synthetic valid and damaged files. Files from a real Redis are covered in the `tests` package.
 
 use super::loader::Loader;
 use super::placing::Placing;
@@ -50,7 +50,7 @@ fn refused(bytes: &[u8]) -> String {
     one(bytes, None).map(|_| ()).unwrap_err().to_string()
 }
 
-/// Keys with what `GET` would say of them, in order.
+/// Lists all keys as sorted `[database/]key=value` strings.
 fn keys(keyspace: &Keyspace) -> Vec<String> {
     let mut shown = Vec::new();
     for database in keyspace.databases() {
@@ -104,7 +104,7 @@ fn keys_are_loaded_unless_they_have_expired() {
     assert_eq!(report, expected);
 }
 
-/// Imports an RDB file whose every key is written as soon as it is read; the keys of the directory.
+/// Imports a file, flushing each RDB key to disk as soon as it is read. Returns the keys of the resulting data directory.
 fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
     let source = directory(&[("file", bytes)]);
     let target = tempfile::tempdir().unwrap();
@@ -137,7 +137,7 @@ fn streamed(bytes: &[u8]) -> Result<Vec<String>, TransferError> {
 }
 
 #[test]
-fn keys_are_written_as_they_are_read() {
+fn rdb_keys_are_streamed_to_disk_and_duplicates_are_detected() {
     let records: Vec<Vec<u8>> = (b'a'..=b'z')
         .map(|name| vec![0, 1, name, 1, b'v'])
         .collect();
@@ -154,7 +154,7 @@ fn keys_are_written_as_they_are_read() {
 }
 
 #[test]
-fn all_databases_are_taken_or_one() {
+fn import_takes_all_databases_unless_one_is_chosen() {
     let bytes = rdb(&[b"\xfe\0", KEY, b"\xfe\x03", KEY, b"\0\x01b\x01w"]);
     assert_eq!(one(&bytes, None).unwrap().0, ["3/a=v", "3/b=w", "a=v"]);
     let (keys, report) = one(&bytes, Some(3)).unwrap();
@@ -320,7 +320,7 @@ fn a_library_that_does_not_compile_ends_the_import() {
 }
 
 #[test]
-fn other_databases_are_counted_by_what_they_hold() {
+fn the_report_counts_the_keys_and_commands_of_skipped_databases() {
     let aof = [
         rdb(&[PREAMBLE, b"\xfe\x01", KEY]),
         requests(&["SELECT 1", "SET b 1", "SET c 1"]),

@@ -11,14 +11,14 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_long, c_uint, c_void};
 use std::ptr::NonNull;
 
-/// Small objects by the million: the system's allocator needs more memory and more time for them.
+/// kevy allocates millions of small objects, for which the system allocator needs more memory and time than mimalloc.
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// mimalloc behind the [`thread_cache`]. It is asked for an alignment only if that is more than a word. Its aligned functions are slower,
-/// and take the next larger size class for sizes such as 48 bytes.
+/// mimalloc, with a [`thread_cache`] in front. Its aligned functions are used only for alignments above a word, because they are slower
+/// and round sizes such as 48 bytes up to the next size class.
 ///
-/// Invariant: a block of the usual alignment whose size has a [`Class`] has all bytes of that class.
+/// Invariant: if a block is at most word-aligned and its size has a [`Class`], it is allocated with the full size of that class.
 struct Allocator;
 
 // `allocate` and `free` are not inlined, since that would enlarge the binary by a tenth.
@@ -105,7 +105,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// mimalloc's own constructor touches the heap, which would take two huge pages. This one runs before it.
+/// Disables huge pages before mimalloc's own constructor runs. That constructor touches the heap, which would fault in two huge pages.
 #[used]
 // SAFETY: the section holds pointers to C functions, and this one needs nothing that Rust's runtime sets up.
 #[unsafe(link_section = ".init_array.00100")]
@@ -114,14 +114,14 @@ static BEFORE_THE_ALLOCATOR: extern "C" fn() = super::huge_pages::turn_off;
 /// `mi_option_purge_delay` and `mi_option_page_max_reclaim`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
 const PAGE_MAX_RECLAIM: mi_option_t = 41;
-/// A day. A negative delay would turn [`purge`] off as well.
+/// One day, which in effect disables automatic purging. A negative delay would disable explicit [`purge`] calls as well.
 const LONG_DELAY_MS: c_long = 24 * 60 * 60 * 1000;
-/// How many partly used pages of a size class a thread keeps to itself. It must later walk over every block that another thread
-/// frees in these: over 100 ms for a value of a million elements, if there is no limit.
+/// The maximum number of partly used pages per size class that a thread reclaims for itself. It must later traverse every block that other
+/// threads free in them, which without a limit takes over 100 ms for a value of a million elements.
 const OWN_PAGES: c_long = 16;
 
-/// Keeps long pauses out of allocations. One of them is returning memory to the system, which is left to [`purge`].
-/// To be called before a second thread starts.
+/// Tunes mimalloc to avoid long pauses in allocations, and leaves returning memory to the system to
+/// [`purge`]. Call this before a second thread starts.
 pub(super) fn configure() {
     for (option, value) in [(PURGE_DELAY, LONG_DELAY_MS), (PAGE_MAX_RECLAIM, OWN_PAGES)] {
         // SAFETY: the option exists, and no other thread reads it meanwhile.
@@ -130,8 +130,8 @@ pub(super) fn configure() {
     keep_buffers_in_small_pages();
 }
 
-/// mimalloc sets 4 MB aside for each size class of buffers, mostly in the first two chunks of its arena. Most hold a buffer or two, so
-/// huge pages there would be some 16 MB of zeros.
+/// Disables huge pages for the first two chunks of mimalloc's arena, where it reserves 4 MB for each size class of buffers. Most classes
+/// hold only a buffer or two, so huge pages there would waste about 16 MB.
 fn keep_buffers_in_small_pages() {
     const CHUNK_BYTES: usize = 32 << 20;
     if let Some(start) = arena_start() {
@@ -153,8 +153,8 @@ unsafe extern "C" {
     fn kevy_arena_start(address: *const c_void) -> *mut c_void;
 }
 
-/// Whether the page with these bytes is less than seven eighths full. From there on mimalloc lets any thread fill it.
-/// Only the address counts, which must be that of a live allocation or lie outside of the heap.
+/// Whether the mimalloc page that holds `bytes` is less than 7/8 full, the threshold below which any thread may allocate from it. Only the
+/// address is used. It must belong to a live allocation, or lie outside the heap.
 pub(super) fn is_on_sparse_page(bytes: &[u8]) -> bool {
     // SAFETY: the function looks the address up in the page map, and the page of a live allocation stays.
     unsafe { kevy_page_usage(bytes.as_ptr().cast()) < 256 / 8 * 7 }
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_of_48_bytes_takes_no_more() {
+    fn a_48_byte_allocation_is_not_rounded_up() {
         let blocks: Vec<Box<[u64; 6]>> = (0..10_000).map(|_| Box::default()).collect();
         for block in &blocks {
             // SAFETY: it is a live block of this allocator.
@@ -243,7 +243,7 @@ mod tests {
         );
     }
 
-    /// A version of mimalloc that numbers them differently fails here.
+    /// Fails if a new version of mimalloc renumbers its options.
     #[test]
     fn the_mimalloc_option_numbers_are_correct() {
         // SAFETY: the options exist, and no test sets them.

@@ -1,8 +1,8 @@
 //! Transparent huge pages, for a large heap only.
 //!
-//! They spare lookups in a large keyspace most misses of the TLB. But each thread's first use of a size class may then take
-//! 2 MB, which is many times what a small keyspace needs. Near `maxmemory` they are off again, so that neither a buffer nor a gap
-//! takes a whole one. Those that hold keys by then stay. Shards suspend them while they write a snapshot or copy a large value.
+//! Huge pages avoid most TLB misses in a large keyspace. But each thread's first use of a size class may then take 2 MB, far more than a
+//! small keyspace needs. Near `maxmemory` they are disabled again, so that a buffer or a gap does not occupy a whole huge page; existing
+//! ones stay. Shards also suspend them while they write a snapshot or copy a large value.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 use std::sync::atomic::AtomicBool;
@@ -14,7 +14,7 @@ const SHARD_BYTES: u64 = 8 << 20;
 /// Huge pages are turned off this far below `maxmemory`, plus [`SHARD_BYTES`] for each shard.
 const MARGIN_BYTES: u64 = 48 << 20;
 
-/// Whether this program has turned huge pages off. If whoever started it had, they stay off.
+/// Whether kevy itself disabled huge pages at startup. If the parent process had already disabled them, kevy never enables them.
 static IS_SWITCHED: AtomicBool = AtomicBool::new(false);
 
 /// Turns huge pages off. It runs before `main`, and so must neither allocate nor panic.
@@ -24,7 +24,7 @@ pub(super) extern "C" fn turn_off() {
     IS_SWITCHED.store(is_switched, Relaxed);
 }
 
-/// Allows or forbids huge pages, if that is this program's to decide.
+/// Enables or disables huge pages, unless the parent process had disabled them.
 pub(crate) fn allow_huge_pages(are_allowed: bool) {
     if IS_SWITCHED.load(Relaxed) {
         // The result is ignored, since the same call succeeded at startup.
@@ -41,7 +41,7 @@ pub(super) struct HugePages {
 }
 
 impl HugePages {
-    /// Turns huge pages on or off, as the size of the process asks.
+    /// Enables huge pages if the resident size is large but not close to `maxmemory` (`limit_bytes`), and disables them otherwise.
     pub(super) fn adjust(&mut self, resident_bytes: u64, limit_bytes: u64, shards: u16) {
         self.are_wanted = are_wanted(self.are_wanted, resident_bytes, shards)
             && !is_near(limit_bytes, resident_bytes, shards);
@@ -67,14 +67,13 @@ impl HugePages {
     }
 }
 
-/// Huge pages go off at a lower size than on, so that a heap near the limit does not change back
-/// and forth.
+/// Whether the heap is large enough for huge pages. The threshold is lower while they are on, to avoid flapping.
 fn are_wanted(are_on: bool, resident_bytes: u64, shards: u16) -> bool {
     let limit = BASE_BYTES + SHARD_BYTES * u64::from(shards);
     resident_bytes >= if are_on { limit / 4 * 3 } else { limit }
 }
 
-/// `limit_bytes` is 0 if there is none.
+/// Whether the resident size is close to or above `maxmemory`. A `limit_bytes` of 0 means no limit.
 fn is_near(limit_bytes: u64, resident_bytes: u64, shards: u16) -> bool {
     limit_bytes > 0 && resident_bytes + MARGIN_BYTES + SHARD_BYTES * u64::from(shards) > limit_bytes
 }

@@ -3,7 +3,7 @@
 #include "mimalloc.h"
 #include "mimalloc/internal.h"
 
-// In 256ths. An address outside of the heap counts as on a full page.
+// Returns how full the page that holds `address` is, in 256ths. An address outside the heap yields 256.
 unsigned kevy_page_usage(const void *address) {
     const mi_page_t *page = _mi_safe_ptr_page(address);
     if (page == NULL) {
@@ -15,7 +15,7 @@ unsigned kevy_page_usage(const void *address) {
     return capacity == 0 ? 256 : used * 256 / capacity;
 }
 
-// NULL for an address outside of the arenas.
+// Returns the start of the arena that holds `address`, or NULL if it is in none.
 void *kevy_arena_start(const void *address) {
     const mi_page_t *page = _mi_safe_ptr_page(address);
     if (page == NULL || page->memid.memkind != MI_MEM_ARENA) {

@@ -15,31 +15,30 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How many values wait to be freed. A shard frees further ones itself.
+/// The capacity of the lazy-free queue. When it is full, a shard frees values itself.
 const GARBAGE_QUEUE_VALUES: usize = 4096;
-/// How often the size of the process is looked at.
+/// The interval between measurements of the resident size.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How often unused memory goes back to the system.
 const PURGE_INTERVAL: Duration = Duration::from_millis(250);
-/// The purge interval of a process that has outgrown `maxmemory`. Its buffers would otherwise stay
-/// at their peaks of each interval.
+/// The purge interval while the resident size exceeds `maxmemory`. With the usual one, freed buffers would stay resident too long.
 const TIGHT_PURGE_INTERVAL: Duration = Duration::from_millis(25);
 
-/// A shard's end of the thread, which ends when the last of these is dropped.
+/// A shard's handle to the lazy-free thread, which exits when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct BackgroundReclaimer {
     queue: SyncSender<Garbage>,
     shared: Arc<Shared>,
 }
 
-/// What the thread and the shards tell each other.
+/// The state shared between the lazy-free thread and the shards.
 #[derive(Debug, Default)]
 struct Shared {
     resident_bytes: AtomicU64,
     /// `maxmemory`.
     limit_bytes: AtomicU64,
     huge_pages: Mutex<HugePages>,
-    /// A shard has suspended huge pages since the thread's last look.
+    /// A shard has suspended huge pages since the background thread last checked.
     has_suspension: AtomicBool,
 }
 
@@ -59,10 +58,10 @@ impl Shared {
 }
 
 impl BackgroundReclaimer {
-    /// Starts the thread. To be called before any other starts.
+    /// Configures the allocator and starts the lazy-free thread. Call this before any other thread starts.
     ///
     /// # Errors
-    /// If the process may not have another thread.
+    /// If the thread cannot be spawned.
     pub(crate) fn start(shards: u16) -> io::Result<Self> {
         allocator::configure();
         let (queue, queued) = sync_channel(GARBAGE_QUEUE_VALUES);
@@ -96,8 +95,7 @@ fn reclaim(queued: &Receiver<Garbage>, shared: &Shared, shards: u16) {
             let limit_bytes = shared.limit_bytes.load(Relaxed);
             let mut huge_pages = shared.huge_pages();
             huge_pages.adjust(resident_bytes, limit_bytes, shards);
-            // Under the lock, so that a shard that finds the flag cleared suspends huge pages after
-            // this.
+            // Clear the flag under the lock, so that a shard that sees it cleared suspends huge pages only after this `resume`.
             if !shared.has_suspension.swap(false, Relaxed) {
                 huge_pages.resume();
             }

@@ -1,7 +1,7 @@
 //! Small blocks that a shard has just freed, kept for its next allocations.
 //!
-//! A full cache frees a key for each new one, each on another page. mimalloc would take over that page, read its cold header, and later
-//! hand out a cold block. The block of an evicted key is still in the processor's cache, and using it again keeps its page full.
+//! At `maxmemory`, each new key evicts an old one, usually on a different page. mimalloc would take over that page, read its cold header,
+//! and later hand out a cold block. The evicted key's block is still in the CPU cache, and reusing it keeps its page full.
 
 #![expect(
     unsafe_code,
@@ -13,9 +13,9 @@ use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
 
 pub(super) const WORD_BYTES: usize = 8;
-/// Larger blocks are not kept.
+/// The size of the largest block that is cached.
 const LARGEST_BYTES: usize = 8192;
-/// What a thread keeps at most: twice what one round of eviction frees.
+/// The capacity of each thread's cache: twice the amount that one round of eviction frees.
 const CAPACITY_BYTES: usize = 128 << 10;
 const CLASSES: usize = 36;
 
@@ -25,7 +25,7 @@ thread_local! {
     static AT_EXIT: CloseOnDrop = const { CloseOnDrop };
 }
 
-/// One of mimalloc's size classes, as `.cargo/config.toml` has it compiled.
+/// One of mimalloc's size classes, given the build flags in `.cargo/config.toml`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Class {
     index: u8,
@@ -52,7 +52,7 @@ static CLASS_OF: [Class; LARGEST_BYTES / WORD_BYTES + 1] = {
 };
 
 impl Class {
-    /// None if blocks of this size are not kept.
+    /// The size class for `bytes`, or `None` if such blocks are too large to cache.
     #[inline]
     pub(super) fn of(bytes: usize) -> Option<Self> {
         (bytes <= LARGEST_BYTES).then(|| CLASS_OF[bytes.div_ceil(WORD_BYTES)])
@@ -65,7 +65,7 @@ impl Class {
 }
 
 struct ThreadCache {
-    /// Invariant: each begins a list of unused blocks of its class, which nothing else points to.
+    /// The head of each size class's free list. Invariant: the listed blocks are of that class, and nothing else points to them.
     first: [Cell<*mut u8>; CLASSES],
     /// The free capacity, which is 0 until the thread first flushes the cache.
     room_bytes: Cell<usize>,
@@ -117,7 +117,7 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// The block of this class that the calling thread has freed last.
+/// Takes the most recently freed block of this class from the calling thread's cache.
 #[inline]
 pub(super) fn take(class: Class) -> Option<NonNull<u8>> {
     CACHE.with(|cache| {
@@ -127,7 +127,7 @@ pub(super) fn take(class: Class) -> Option<NonNull<u8>> {
     })
 }
 
-/// Keeps a block if there is room. Says whether it has.
+/// Adds a freed block to the calling thread's cache. Returns false if there is no room.
 ///
 /// # Safety
 /// The block is mimalloc's, has the bytes of `class`, and is not used any more.
@@ -145,7 +145,8 @@ pub(super) unsafe fn keep(class: Class, block: NonNull<u8>) -> bool {
     })
 }
 
-/// Gives the calling thread's blocks back to mimalloc. A thread keeps blocks only once it has called this, so it should do so regularly.
+/// Returns the calling thread's cached blocks to mimalloc. The first call enables the cache, so a thread that
+/// calls this must do so regularly.
 pub(super) fn flush() {
     if AT_EXIT.try_with(|_| ()).is_ok() {
         CACHE.with(|cache| cache.empty(CAPACITY_BYTES));

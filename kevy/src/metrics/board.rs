@@ -1,17 +1,17 @@
-//! The last reports of the shards, and what the probes conclude from them.
+//! Stores each shard's latest report, and derives the results of the HTTP health checks from them.
 
 use kevy_node::reporting::{Durations, Health, Receiver};
 use kevy_proto::ids::ShardId;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A shard reports at least once a second. After this long its report does not show that it serves. It is less than a lease, so a
-/// primary that stood still is never shown beside its successor.
+/// A shard reports at least once a second, and counts as not ready once its report is this old. This is shorter than an election lease, so
+/// a stalled primary and its successor never both pass `/primary`.
 const STALE_AFTER: Duration = Duration::from_secs(3);
-/// After this long a shard is taken to be stuck.
+/// A shard that has not reported for this long is considered stuck, which fails `/healthz`.
 const STUCK_AFTER: Duration = Duration::from_mins(1);
 
-/// Shared by the shards and the thread that serves. Its lock is held only to exchange or copy reports.
+/// The latest reports, shared between the shards and the HTTP thread. The lock is held only to replace or clone them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Board(Arc<Mutex<Reports>>);
 
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_shard_ends_readiness_and_later_liveness() {
+    fn a_shard_that_stops_reporting_fails_readiness_and_later_liveness() {
         let board = Board::default();
         board.reset(1);
         board.health(ShardId(0), HEALTHY);

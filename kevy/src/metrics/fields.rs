@@ -1,7 +1,7 @@
-//! Which field of `INFO` is which metric.
+//! Maps `INFO` fields to Prometheus metrics.
 
-/// The field; the metric's name without `kevy_`, which ends in `_total` for a counter; how many of the field's units make one of
-/// the metric's; and its help.
+/// The `INFO` field, the metric's name without `kevy_` (ending in `_total` for a counter), the divisor that
+/// converts the field to the metric's unit, and the help text.
 pub(super) struct Field(
     pub(super) &'static str,
     pub(super) &'static str,

@@ -1,4 +1,4 @@
-//! As much of an HTTP server as scrapes and probes need: one `GET` or `HEAD` for each connection, on one thread.
+//! A minimal single-threaded HTTP server for scrapes and health checks. It answers one request per connection.
 
 use crate::glommio_host::descriptors::Reserve;
 use kevy_node::host::ConnectionKind;
@@ -10,14 +10,14 @@ use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
-/// One more connection closes the oldest, so that idle ones cannot keep a probe out.
+/// The maximum number of connections. A new one evicts the oldest, so that idle connections cannot lock out health checks.
 const CONNECTIONS: usize = 32;
 /// How long a connection may last.
 const LIFETIME: Duration = Duration::from_secs(10);
-/// The limits of a request's head.
+/// The maximum size of a request's line and headers. `HEADERS` limits the number of headers.
 const HEAD_BYTES: usize = 16 * 1024;
 const HEADERS: usize = 100;
-/// How often connections are looked at without an event: for their age, and after `accept` has failed.
+/// The poll timeout, after which old connections are closed and a failed `accept` is retried.
 const TICK: Duration = Duration::from_millis(500);
 
 pub(super) const OK: &str = "200 OK";
@@ -37,7 +37,7 @@ pub(super) struct Server {
     poll: Poll,
     listener: TcpListener,
     address: SocketAddr,
-    /// The oldest first.
+    /// The open connections, oldest first.
     connections: VecDeque<Connection>,
 }
 
@@ -90,7 +90,8 @@ impl Server {
         self.address
     }
 
-    /// Serves for ever. `answer` gets the path of each request; `shards` says for how many shards descriptors are kept.
+    /// Serves for ever. `answer` maps a request's path to its response. `shards` returns the shard count,
+    /// which sizes the descriptor reserve.
     pub(super) fn run(mut self, answer: impl Fn(&str) -> Response, shards: impl Fn() -> usize) {
         let mut events = Events::with_capacity(CONNECTIONS);
         loop {
@@ -130,7 +131,7 @@ impl Server {
 }
 
 impl Connection {
-    /// Returns whether there is more to do.
+    /// Reads and writes as far as the socket allows. Returns whether to keep the connection open.
     fn advance(&mut self, answer: &impl Fn(&str) -> Response) -> bool {
         self.exchange(answer)
             .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_requests_get_their_status() {
+    fn invalid_requests_get_the_matching_http_error_status() {
         let long = format!("GET /{}", "a".repeat(HEAD_BYTES));
         for (request, status) in [
             ("*1\r\n$4\r\nPING\r\n", BAD_REQUEST),

@@ -32,7 +32,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-/// What a shard takes along to its executor.
+/// The resources that are moved to a shard's thread.
 pub(super) struct ShardLaunch {
     parts: HostParts,
     pub(super) config: ShardConfig,
@@ -45,7 +45,7 @@ pub(super) struct ShardLaunch {
     board: Option<Board>,
 }
 
-/// A shard's poller, and its view of the others.
+/// A shard's poller, and its view of which other shards are idle.
 type Poller = (Poll, Idleness);
 
 pub(super) fn launches(
@@ -119,7 +119,7 @@ pub(super) fn launches(
 }
 
 impl ShardLaunch {
-    /// Starts the shard's executor. The shard says `ready` once it serves.
+    /// Starts the shard's thread, which sends on `ready` once it serves clients.
     pub(super) fn start(self, ready: Sender<()>) -> Result<Running, StartError> {
         let id = self.config.id;
         let runtime = self.parts.runtime;
@@ -131,7 +131,7 @@ impl ShardLaunch {
             })
     }
 
-    /// The shard's whole life. When it ends, for whatever reason, the others end too.
+    /// The main function of a shard's thread. When the shard exits, other than for a restart, all other shards are stopped too.
     async fn run(self, ready: Sender<()>) -> io::Result<()> {
         let mut shard = Shard::create(self.config, &self.group);
         shard.set_commit(env!("BUILD_COMMIT"));

@@ -5,13 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Hands the file's text to `edit` and puts what comes back in its place: written beside it, synced, renamed, directory
-/// synced. Permissions stay.
+/// Atomically and durably replaces the file's text with the result of `edit`, through a temporary file. Permissions are preserved.
 ///
 /// # Errors
-/// What `edit` or the system says; the old file then still stands.
+/// If `edit` or a file operation fails. The old file is intact, unless only the final sync of the directory failed.
 pub(crate) fn rewrite(path: &str, edit: &dyn Fn(&str) -> Result<String, String>) -> io::Result<()> {
-    // Through a symbolic link the file it leads to is replaced, not the link.
+    // Resolve symbolic links, so that the target is replaced and not the link.
     let path = fs::canonicalize(path)?;
     let text = edit(&decode(&fs::read(&path)?)).map_err(io::Error::other)?;
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));

@@ -6,7 +6,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Where shards run.
+/// The assignment of shards to CPU cores.
 #[derive(Debug)]
 pub(crate) struct Plan {
     usable: Vec<usize>,
@@ -15,12 +15,12 @@ pub(crate) struct Plan {
     shards: usize,
     /// `assumed-cores`; 0 if it is not set.
     assumed_cores: usize,
-    /// The cores of the first shards. The others have none.
+    /// The cores claimed for the first shards, in shard order. Any remaining shards are not pinned.
     cores: Vec<(usize, Claim)>,
 }
 
-/// Tells other servers on the machine that a core is taken: an abstract Unix socket, whose name is free again when the process
-/// ends. `None` where such sockets are denied.
+/// An abstract Unix socket that tells other kevy servers that a core is taken. The kernel releases its name
+/// when the process exits. `None` if such sockets are not permitted.
 type Claim = Option<UnixDatagram>;
 
 impl Plan {
@@ -56,7 +56,7 @@ impl Plan {
         }
     }
 
-    /// Claims free cores under names that begin with `prefix`. False if the shards would have to share cores anyway.
+    /// Claims a free core for each shard, with socket names that begin with `prefix`. Returns false if shards would share cores anyway.
     fn pin(&mut self, offset: usize, prefix: &str) -> bool {
         let count = self.usable.len();
         // Under a quota many containers share the cores, and they do not see each other's claims.
@@ -101,8 +101,8 @@ fn claim(name: &str) -> Option<Claim> {
     }
 }
 
-/// Where the choice of cores begins, so that servers in different containers, which do not see each other's claims, use different
-/// ones. Members in containers have the same port, so they go by their places in `peers`.
+/// The index at which to start choosing cores, so that servers in separate containers, which cannot see each other's claims, pick
+/// different ones. It is based on the port and, since group members in containers often share a port number, the index in `peers`.
 fn offset(settings: &Settings) -> usize {
     match settings.membership() {
         Ok(Some(table)) => {
@@ -127,7 +127,7 @@ pub(crate) fn usable_cores() -> Vec<usize> {
 mod tests {
     use super::*;
 
-    /// The plan of a server on the machine that `name` stands for.
+    /// Builds a server's core assignment. Servers with the same `name` compete for cores, as if on one machine.
     fn plan(
         name: &str,
         (usable, parallelism): (&[usize], usize),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn members_with_one_port_get_different_cores() {
+    fn members_with_the_same_port_number_get_different_cores() {
         let mut settings = Settings::default();
         settings.server.threads = 2;
         settings.cluster.peers = Some("a@a:6204:6004,b@b:6204:6004,c@c:6204:6004".into());

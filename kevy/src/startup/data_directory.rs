@@ -1,4 +1,4 @@
-//! The data directory belongs to one process: a lock that the kernel lets go of when the process dies, however it dies.
+//! Locks the data directory for one process. The kernel releases the lock when the process exits or crashes.
 
 use super::StartError;
 use kevy_log::fs::{DirectoryLock, LockFault};

@@ -18,7 +18,7 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) {
     let _ = SET_LEVEL.set(Box::new(move |filter| drop(handle.reload(filter))));
     let lines = tracing_subscriber::fmt::layer()
         .with_target(false)
-        // Reporting that standard error is full or hung up would panic.
+        // Do not report failed writes to standard error, because printing that report would panic.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr);

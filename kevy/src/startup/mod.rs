@@ -1,4 +1,4 @@
-//! What happens around a running server: sockets are bound, cores chosen, logs opened, signals and the service manager heard.
+//! Process setup: listening sockets, core assignment, logging, signals and systemd notifications.
 //!
 //! Everything that can fail does so here, before a shard runs, with one message that says what to do.
 
@@ -19,17 +19,17 @@ use std::path::PathBuf;
 /// Why the server does not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
-    /// The machine lacks something.
+    /// The system lacks a required feature, or a resource limit is too low.
     #[error(transparent)]
     Unfit(#[from] Unfit),
-    /// A TCP port is taken or not ours to use.
+    /// A TCP address cannot be bound.
     #[error("cannot listen on {address}: {error}; {advice}")]
     Listen {
         /// Address and port.
         address: String,
         /// The error from the operating system.
         error: io::Error,
-        /// What to do.
+        /// Advice for the operator.
         advice: &'static str,
     },
     /// The Unix socket cannot be bound.
@@ -77,34 +77,34 @@ pub(crate) enum StartError {
         /// The error from the operating system.
         error: io::Error,
     },
-    /// What is in the data directory cannot be used.
+    /// The files in the data directory cannot be loaded.
     #[error("data directory {}: {error}", directory.display())]
     Data {
         /// The directory.
         directory: PathBuf,
-        /// Which file, where in it, and what to do.
+        /// The message, with the file, the offset and advice for the operator.
         error: String,
     },
-    /// A call failed that does not fail on a healthy machine.
+    /// A system call failed unexpectedly.
     #[error("cannot {doing}: {error}")]
     System {
-        /// What was being done.
+        /// The operation that failed, such as "start a thread".
         doing: &'static str,
         /// The error from the operating system.
         error: io::Error,
     },
-    /// glommio could not start or lost an executor.
+    /// A shard's thread could not start, or exited with an error.
     #[error("shard {shard}: {error}")]
     Executor {
         /// The shard of the executor.
         shard: u16,
-        /// What glommio says.
+        /// The error message.
         error: String,
     },
 }
 
 impl StartError {
-    /// For `map_err`: what was being done when a call failed.
+    /// Returns a `map_err` closure that wraps an I/O error with the name of the failed operation.
     pub(crate) fn while_doing(doing: &'static str) -> impl Fn(io::Error) -> Self {
         move |error| Self::System { doing, error }
     }

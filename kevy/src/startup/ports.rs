@@ -20,13 +20,13 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// What each shard accepts from.
+/// The listening sockets of each shard.
 pub(crate) type ListenersByShard = Vec<Vec<Listener>>;
 
 /// Binds all sockets that `settings` ask for.
 ///
 /// # Errors
-/// The first that cannot be bound.
+/// If any socket cannot be bound.
 pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> {
     let mut by_shard: ListenersByShard = (0..settings.server.threads).map(|_| Vec::new()).collect();
     let accepting = usize::from(settings.accepting_shards());
@@ -66,11 +66,11 @@ pub(crate) fn bind(settings: &Settings) -> Result<ListenersByShard, StartError> 
     Ok(by_shard)
 }
 
-/// As [`bind`]. Returns the role to run with. A replica needs its ports for replicas only after a promotion, and can do without them
-/// even then. So if nobody has chosen them and they cannot be had, it runs as a standalone server does after `REPLICAOF`.
+/// Like [`bind`], and returns the role to run with. A replica uses its replication ports only after a promotion, and can do without them
+/// even then. So if the default ones are unavailable, it runs like a standalone server after `REPLICAOF`.
 ///
 /// # Errors
-/// The first other socket that cannot be bound.
+/// If a required socket cannot be bound.
 pub(crate) fn bind_for_role(
     mut settings: Settings,
 ) -> Result<(ListenersByShard, ReplicationRole), StartError> {
@@ -93,7 +93,7 @@ pub(crate) fn bind_for_role(
     Ok((listeners, settings.replication.role))
 }
 
-/// The settings without those `optional` addresses that the machine does not have, unless that leaves none.
+/// Returns the settings without the `optional` bind addresses that are unavailable on this machine, unless no address would remain.
 pub(crate) fn without_missing(settings: &Settings, optional: &[IpAddr]) -> Settings {
     let is_missing = |ip: &IpAddr| {
         let bound = tcp_socket(settings, *ip)
@@ -113,7 +113,7 @@ pub(crate) fn without_missing(settings: &Settings, optional: &[IpAddr]) -> Setti
     available
 }
 
-/// One socket at `address` for each of `shards`.
+/// Binds one socket at `address` for each of `shards`, with `SO_REUSEPORT` if there are several.
 fn bind_shared(
     settings: &Settings,
     address: SocketAddr,
@@ -153,7 +153,7 @@ fn bind_cluster(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(
     Ok(())
 }
 
-/// A port for each shard's view of the log. Shard 0 serves all of them, and replicas use the first.
+/// Binds one replication port per shard. Shard 0 accepts on all of them, and replicas use the first.
 fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Result<(), StartError> {
     let first = u32::from(settings.replication_port_base());
     let last = first + by_shard.len() as u32 - 1;
@@ -173,7 +173,7 @@ fn bind_replication(settings: &Settings, by_shard: &mut [Vec<Listener>]) -> Resu
     Ok(())
 }
 
-/// A port of one shard alone, at every address.
+/// Binds `port` on every `bind` address, for a single shard.
 fn bind_own(
     settings: &Settings,
     port: u16,
@@ -191,7 +191,7 @@ fn bind_own(
     Ok(())
 }
 
-/// A socket whose options its connections inherit.
+/// Creates a socket to listen on. Accepted connections inherit its TCP options.
 fn tcp_socket(settings: &Settings, ip: IpAddr) -> io::Result<Socket> {
     let domain = if ip.is_ipv6() {
         Domain::IPV6
@@ -270,7 +270,7 @@ fn election_fault(address: SocketAddr, error: io::Error) -> StartError {
     }
 }
 
-/// Binds the Unix socket. A file left by a server that was killed is replaced; one that somebody answers on is not.
+/// Binds the Unix socket. A stale socket file is replaced, but one that still accepts connections is an error.
 fn bind_unix(settings: &Settings, path: &Path) -> Result<Listener, StartError> {
     let fault = |error| StartError::UnixSocket {
         path: path.to_owned(),
@@ -300,7 +300,7 @@ fn bind_unix(settings: &Settings, path: &Path) -> Result<Listener, StartError> {
     ))
 }
 
-/// Removes the socket file at the end.
+/// Removes the socket file at shutdown.
 pub(crate) fn remove_unix_socket(settings: &Settings) {
     if let Some(path) = &settings.server.unixsocket
         && let Err(error) = fs::remove_file(path)
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_inherit_their_options() {
+    fn accepted_connections_inherit_the_tcp_options_of_the_listener() {
         let (settings, listeners) = bound(1, |_| {});
         let _client = TcpStream::connect(("127.0.0.1", settings.server.port)).unwrap();
         let accepted = listeners[0][0].accept().unwrap();

@@ -1,4 +1,4 @@
-//! The data directory of a running server. One that writes nothing leaves it alone, and takes it at its first save.
+//! The data directory of a running server. Without persistence, the server neither creates nor locks it until the first save.
 
 use super::StartError;
 use super::data_directory::{self, file_names};
@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Mutex, PoisonError};
 
-/// The directory, and whether it is this process's.
+/// The data directory, and its lock once this process holds it.
 #[derive(Debug)]
 pub(crate) struct ServerDirectory {
     path: PathBuf,
     dump_file: String,
     lock: Mutex<Option<DirectoryLock>>,
-    /// The server has loaded or written whatever log is in it.
+    /// Any log in the directory was loaded or written by this server, so a save may delete it.
     knows_log: AtomicBool,
 }
 
@@ -33,7 +33,7 @@ impl ServerDirectory {
         }
     }
 
-    /// Makes and locks the directory, unless that was done.
+    /// Creates and locks the directory, unless this process already holds the lock.
     pub(crate) fn lock(&self) -> Result<(), StartError> {
         let mut lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         if lock.is_none() {
@@ -44,7 +44,7 @@ impl ServerDirectory {
         Ok(())
     }
 
-    /// The log in the directory is loaded, so a later save may remove it.
+    /// Records that the directory's log was loaded, so that a later save may delete it.
     pub(crate) fn note_log_loaded(&self) {
         self.knows_log.store(true, SeqCst);
     }
@@ -63,7 +63,7 @@ impl ServerDirectory {
         Ok(Listing { names, generation })
     }
 
-    /// A save must not destroy a log that this server has not loaded.
+    /// Moves a log that this server has not loaded into a subdirectory, so that a save does not destroy it.
     fn set_log_aside(&self) -> io::Result<()> {
         let has = |name| self.path.join(name).try_exists();
         if !has(LAYOUT_FILE)? && has(UNFINISHED_FILE)? {

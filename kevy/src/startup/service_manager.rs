@@ -1,19 +1,19 @@
-//! Tells systemd how it goes (`sd_notify`), if it asked: one datagram to the socket that `NOTIFY_SOCKET` names.
+//! Reports the server's state to systemd (`sd_notify`), with a datagram to `NOTIFY_SOCKET` if that is set.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// What the service manager may hear.
+/// The states that are reported to systemd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Every shard accepts.
+    /// All shards are ready to accept connections.
     Ready,
     /// A shutdown began.
     Stopping,
 }
 
-/// Sends `state`. A failure is logged: the server itself is well.
+/// Sends `state` to systemd. A failure is only logged, since it does not affect the server.
 pub(crate) fn notify(state: State) {
     if let Ok(socket) = std::env::var("NOTIFY_SOCKET")
         && let Err(error) = send(&socket, state)

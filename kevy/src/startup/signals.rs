@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT: the first asks every shard to shut down, the second ends the process at once. So does the first before there
-//! are shards.
+//! Handles SIGTERM and SIGINT. The first signal starts a clean shutdown, and the second exits at once. Before
+//! the shards have started, the first exits at once too.
 
 use super::service_manager::{State, notify};
 use crate::glommio_host::mesh::Doorbell;
@@ -12,10 +12,10 @@ use std::sync::{Arc, LazyLock, Mutex, Once, PoisonError};
 /// Exit code after the second signal.
 const EXIT_INTERRUPTED: i32 = 1;
 
-/// The doorbells of the shards that were started last.
+/// The wake-up handles of the current shards. They are replaced when the shards restart.
 static CURRENT: Mutex<Option<Arc<[Doorbell]>>> = Mutex::new(None);
 
-/// Whether SIGTERM and SIGINT still have to end the first process of a PID namespace.
+/// Whether SIGTERM and SIGINT should still terminate the process if it is PID 1. It is cleared once real handlers are installed.
 static HAS_DEFAULT_ACTION: LazyLock<Arc<AtomicBool>> =
     LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
@@ -31,7 +31,7 @@ pub(crate) fn emulate_default_action() {
     }
 }
 
-/// The caller has registered its own handlers for SIGTERM and SIGINT.
+/// Turns off [`emulate_default_action`], once the caller has registered its own handlers for SIGTERM and SIGINT.
 pub(crate) fn end_default_action() {
     HAS_DEFAULT_ACTION.store(false, Ordering::SeqCst);
 }
@@ -47,7 +47,7 @@ pub(crate) fn start() -> io::Result<()> {
     start_thread().inspect(|()| end_default_action())
 }
 
-/// Passes signals to these shards from now on. A signal that their predecessors got carries over.
+/// Forwards signals to these shards from now on, including one that arrived before the shards were restarted.
 pub(crate) fn listen(doorbells: Arc<[Doorbell]>) {
     let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
     if current.as_deref().is_some_and(is_signalled) {
@@ -69,7 +69,7 @@ fn start_thread() -> io::Result<()> {
             while signals.read_exact(&mut byte).is_ok() {
                 let current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
                 let Some(doorbells) = current.as_deref() else {
-                    // No write has been accepted, and the next start repeats an interrupted import.
+                    // Exiting is safe: no write has been accepted yet, and the next start repeats an interrupted import.
                     tracing::info!("Signal received during the start: exiting");
                     std::process::exit(0);
                 };
@@ -84,7 +84,7 @@ fn start_thread() -> io::Result<()> {
     Ok(())
 }
 
-/// Shard 0 is the one that learns of a `SHUTDOWN ABORT`.
+/// Whether a signal's shutdown is in progress. Only shard 0 is checked, because `SHUTDOWN ABORT` clears only its flag.
 fn is_signalled(doorbells: &[Doorbell]) -> bool {
     doorbells.first().is_some_and(Doorbell::is_signalled)
 }

@@ -1,4 +1,4 @@
-//! What the operating system counts of the process, of `/proc`.
+//! Reads the process's memory and CPU usage from `/proc`.
 
 use kevy_node::process::Usage;
 use std::fs::File;
@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 /// Linux shows 100 ticks a second in `/proc`.
 const MICROS_PER_TICK: u64 = 10_000;
 
-/// What is counted now; zero where it cannot be read.
+/// The current resource usage. Values that cannot be read are zero.
 pub(crate) fn usage() -> Usage {
     static MACHINE_BYTES: LazyLock<u64> = LazyLock::new(|| field(&read("/proc/meminfo"), 1) * 1024);
     let (user_ticks, system_ticks) = ticks(&read("/proc/self/stat"));
@@ -30,7 +30,7 @@ pub(crate) fn anonymous_bytes() -> u64 {
     size(&read("/proc/self/status"), "RssAnon:")
 }
 
-/// A line of `/proc/self/status`, in bytes. It counts KiB, whatever the size of a page.
+/// Parses the line `name` of `/proc/self/status`, and converts it from KiB to bytes.
 fn size(status: &str, name: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     field(line.unwrap_or_default(), 0) * 1024
@@ -49,7 +49,8 @@ fn field(text: &str, index: usize) -> u64 {
     word.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// The fields 14 and 15 of `/proc/self/stat` (proc(5)). The second is a name in parentheses that may hold anything.
+/// The user and system CPU ticks: fields 14 and 15 of `/proc/self/stat`. Parsing starts after field 2, the
+/// process name, which may contain spaces and parentheses.
 fn ticks(stat: &str) -> (u64, u64) {
     let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     (field(after_name, 11), field(after_name, 12))
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_hold_spaces_and_parentheses() {
+    fn cpu_ticks_are_parsed_when_the_process_name_has_spaces_and_parentheses() {
         let stat = "7 (a) b) S 1 2 3 4 5 6 7 8 9 10 111 222 13";
         assert_eq!(ticks(stat), (111, 222));
         assert_eq!(ticks(""), (0, 0));

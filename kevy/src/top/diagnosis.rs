@@ -1,4 +1,4 @@
-//! What the answers of a group's servers say about the group. `kevy status --json` prints these types.
+//! Diagnoses a group's problems from the `INFO` and settings of its servers. `kevy status --json` prints these types.
 
 use super::group::{Details, EMBEDDED, Sample};
 use super::health::{keys, lag, role, trouble};
@@ -24,7 +24,7 @@ pub(super) struct Report {
     pub(super) scopes: Vec<Scope>,
     /// The values of the settings that differ, by server.
     pub(super) differences: BTreeMap<String, BTreeMap<String, String>>,
-    /// Causes come before their effects.
+    /// The problems found, with root causes before their consequences.
     pub(super) problems: Vec<Problem>,
 }
 
@@ -37,11 +37,11 @@ pub(super) struct Server {
     pub(super) lag: Option<u64>,
     pub(super) keys: Option<u64>,
     pub(super) unreplicated_files: Option<String>,
-    /// Where the last full sync has left data that the primary lacked.
+    /// The directory to which the last full sync moved local data that the primary lacked.
     pub(super) copy_set_aside: Option<String>,
     /// How many damaged files the scrub has found since the start.
     pub(super) damaged_files: Option<u64>,
-    /// In Unix seconds.
+    /// The earliest time that `kevy restore` can reach, in Unix seconds.
     pub(super) history_oldest_time: Option<u64>,
     pub(super) state: String,
 }
@@ -62,7 +62,7 @@ fn infos<'a>(
         .filter_map(|(sample, _)| Some((sample.label(), sample.info.as_ref().ok()?)))
 }
 
-/// Leaves out the members of other groups than `group_id`, whose terms and troubles are not this one's.
+/// Filters out servers that belong to a group other than `group_id`, since their terms and problems do not concern this group.
 pub(super) fn of_group<'a>(
     answers: &'a Answers,
     group_id: Option<&str>,
@@ -176,7 +176,7 @@ impl Report {
         }
     }
 
-    /// Changes of `peers` that have not taken effect.
+    /// Reports edits of the `peers` setting that have not taken effect yet.
     fn examine_peers(&mut self, answers: &Answers) {
         for (sample, details) in answers {
             let Ok(info) = &sample.info else { continue };
@@ -220,7 +220,7 @@ impl Report {
         (!names.is_empty()).then(|| names.join(","))
     }
 
-    /// Returns whether a member that is not in the list `new` writes a scope.
+    /// Reports each scope whose writer is missing from the new member list `new`, which blocks the change. Returns whether there is any.
     fn examine_leaving(&mut self, new: &str) -> bool {
         let held: Vec<_> = (self.scopes.iter())
             .filter(|scope| !new.split(',').any(|name| name == scope.owner))
@@ -244,7 +244,7 @@ impl Report {
     }
 
     fn examine_links(&mut self, answers: &Answers) {
-        // A problem of membership explains why members ignore each other.
+        // Do not blame the network if a membership problem already explains why members ignore each other.
         let are_links_suspect = self.problems.is_empty();
         for (sample, _) in answers {
             let name = sample.label();
@@ -259,7 +259,7 @@ impl Report {
                         .values()
                         .filter(|member| !member.is_set("up"))
                         .filter_map(|member| member.text("id"));
-                    // A member that is starting is heard, but does not count as up.
+                    // A starting member does not count as up even if its heartbeats arrive, so report it only if it is listed as down.
                     let down = info.text("election_down").or(info.text("scopes_down"));
                     let is_down = |other: &str| {
                         down.unwrap_or_default()
@@ -466,7 +466,7 @@ fn differences(answers: &Answers) -> BTreeMap<String, BTreeMap<String, String>> 
     all
 }
 
-/// What of a setting should be the same on all servers.
+/// Normalizes a setting's value for comparison between servers. Returns `None` if the setting is not compared.
 fn comparable(name: &str, value: &str, is_member: bool) -> Option<String> {
     let is_alias = name.contains("slave") || name.contains("ziplist");
     if is_alias

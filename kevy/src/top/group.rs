@@ -1,4 +1,4 @@
-//! The servers that `kevy top` and `kevy status` ask: the first one, and those that it names. Any of them may go away and come back.
+//! Polls the servers for `kevy top` and `kevy status`: the given one, and those discovered through `INFO`. Any may go down and return.
 
 use crate::endpoint::{Connection, Endpoint, call, unexpected};
 use crate::info::Info;
@@ -13,7 +13,7 @@ const REPLY_BYTES: usize = 4 << 20;
 /// A server that takes longer to accept or to answer is shown as down.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const SECTIONS: [&str; 4] = ["INFO", "default", "shards", "members"];
-/// Why an embedded member has no sample.
+/// The text shown in place of `INFO` for an embedded member, which cannot be queried.
 pub(super) const EMBEDDED: &str = "embedded store";
 
 pub(super) struct Group(Vec<Server>);
@@ -28,14 +28,14 @@ struct Server {
     last: Option<(Instant, Info)>,
 }
 
-/// What one server has said.
+/// The result of polling one server.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) name: Option<String>,
     pub(super) address: String,
     /// The server's `INFO`, or why it has not answered.
     pub(super) info: Result<Info, String>,
-    /// The answer before, from the same process, and how long before it came.
+    /// The previous `INFO` of the same server process and its age, for computing rates.
     pub(super) before: Option<(Duration, Info)>,
 }
 
@@ -61,12 +61,12 @@ impl Group {
             let first = &group.0[0].endpoint;
             return Err(format!("cannot ask {first}: {reason}"));
         }
-        // Rates need two answers of each server that was found.
+        // Poll the newly discovered servers now, since computing rates needs two samples of each.
         group.sample();
         Ok(group)
     }
 
-    /// Asks all servers at once.
+    /// Polls all servers concurrently, and adds any new servers that their replies name.
     pub(super) fn sample(&mut self) -> Vec<Sample> {
         let mut samples: Vec<Sample> = std::thread::scope(|scope| {
             let servers = self.0.iter_mut();
@@ -82,7 +82,7 @@ impl Group {
         {
             self.discover(info);
         }
-        // A server may be known under two addresses.
+        // Deduplicate by `run_id`, since a server may be known under two addresses.
         let mut runs = Vec::new();
         samples.retain(|sample| {
             let run = sample
@@ -99,7 +99,7 @@ impl Group {
         samples
     }
 
-    /// As [`Group::sample`], with details.
+    /// Like [`Group::sample`], and also fetches each server's settings and scopes.
     pub(super) fn describe(&mut self) -> Vec<(Sample, Details)> {
         let samples = self.sample().into_iter().map(|sample| {
             let server = self.0.iter_mut().find(|server| {
@@ -206,7 +206,7 @@ impl Server {
     }
 
     fn ask(&mut self, words: &[&str]) -> io::Result<Reply> {
-        // The server may have closed an idle connection, or restarted.
+        // Reconnect if the cached connection fails, since the server may have closed it or restarted.
         if let Some(connection) = self.connection.take()
             && let Ok(reply) = self.ask_on(connection, words)
         {
@@ -218,7 +218,7 @@ impl Server {
         )
     }
 
-    /// Takes only a string or an array.
+    /// Sends a request on `connection`, which is cached on success. Any reply but a bulk string or an array is an error.
     fn ask_on(
         &mut self,
         mut connection: BufReader<Box<dyn Connection>>,

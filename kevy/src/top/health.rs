@@ -1,4 +1,4 @@
-//! What one server's `INFO` says of its role and health.
+//! Derives a server's role and health from its `INFO`.
 
 use crate::info::Info;
 

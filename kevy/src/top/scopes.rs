@@ -1,4 +1,4 @@
-//! What the answers of a group's members say about each scope.
+//! Derives the state of each scope from the members' `SCOPE LIST` replies.
 
 use super::diagnosis::{Answers, Problem, filled, of_group};
 use super::group::{Details, EMBEDDED, Sample};
@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 pub(super) struct Scope {
     pub(super) prefix: String,
     pub(super) owner: String,
-    /// The writer that `scopes` names.
+    /// The scope's writer according to the `scopes` setting.
     pub(super) writer: String,
     pub(super) standbys: Vec<String>,
     pub(super) state: String,
 }
 
-/// Names the members that have a whole copy of a scope, as the end of a sentence.
+/// Returns a suffix for a problem's text that lists the members with a complete copy of the scope. It is empty if there are none.
 pub(super) fn complete_copies(answers: &Answers, group_id: Option<&str>, prefix: &str) -> String {
     let is_complete = |words: &str| {
         let copy = Info::of_words(words);
@@ -57,7 +57,7 @@ pub(super) fn lacks_replicas(answers: &Answers, scope: &Scope) -> bool {
     scope.state == "open" && owners.any(|answer| lacks(answer) == Some(true))
 }
 
-/// What keeps a member from taking its scopes over safely.
+/// Lists the problems that would keep a member from safely taking over the scopes that it follows.
 pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<Problem> {
     let Ok(info) = &sample.info else {
         return Vec::new();
@@ -85,7 +85,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
     let number = |field| info.number(field).unwrap_or(0.0);
     let (limit, followed) = (number("maxmemory"), number("scopes_standby_memory"));
     let needed = number("used_memory") - number("mem_not_counted_for_evict") + followed;
-    // A cache is always at its limit, and a few more keys make no difference to it.
+    // A server used as a cache is always at `maxmemory`, so warn only if the followed scopes exceed 1 % of the limit.
     if limit > 0.0 && needed > limit && followed > limit / 100.0 {
         let [needed, limit] = [needed, limit].map(|bytes| size(Some(bytes)));
         add(
@@ -98,7 +98,7 @@ pub(super) fn problems_of_member((sample, details): &(Sample, Details)) -> Vec<P
     problems
 }
 
-/// Each scope as the member that holds it describes it.
+/// Describes each scope from the reply with the newest term, preferring that of the scope's owner.
 pub(super) fn scopes(answers: &Answers, group_id: Option<&str>) -> Vec<Scope> {
     let mut views: BTreeMap<&str, Vec<(&str, Info)>> = BTreeMap::new();
     for (sample, details) in of_group(answers, group_id) {
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn followed_keys_at_maxmemory_are_reported_only_above_one_percent() {
+    fn a_full_member_is_reported_only_if_followed_scopes_exceed_one_percent_of_maxmemory() {
         for (followed, count) in [(10, 0), (11, 1)] {
             let info =
                 format!("maxmemory:1000\nused_memory:1000\nscopes_standby_memory:{followed}");

@@ -18,14 +18,14 @@ pub(super) enum Style {
     Trouble,
 }
 
-/// Without control characters, whatever a server has said.
+/// One line of output. Control characters from server replies have been replaced.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) text: String,
     pub(super) style: Style,
 }
 
-/// Whose shards are shown: the chosen server's, else the primary's, else those of any that answers.
+/// The index of the server whose shards are shown: the chosen one, else the primary, else any that answers.
 pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
     let mut all = samples.iter();
     let find = |wanted: fn(&Info) -> bool| {
@@ -38,7 +38,7 @@ pub(super) fn shown(samples: &[Sample], chosen: Option<&str>) -> usize {
         .unwrap_or(0)
 }
 
-/// `chosen` is the address of a server. Columns are left out until the lines have `width` characters, but never the state.
+/// Renders the screen, with the shards of the server at address `chosen`. Columns other than the state are dropped to fit `width`.
 pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> Vec<Line> {
     let shown = shown(samples, chosen);
     let rows = samples.iter().enumerate().map(|(index, sample)| {
@@ -79,7 +79,7 @@ pub(super) fn lines(samples: &[Sample], chosen: Option<&str>, width: usize) -> V
     lines
 }
 
-/// Says how many shards are active, and why. Older servers do not tell.
+/// Describes how many shards are active, and why. Returns `None` for older servers, which do not report that.
 fn spread(sample: &Sample) -> Option<String> {
     let info = sample.info.as_ref().ok()?;
     let why = match info.text("active_shards_reason")? {
@@ -94,7 +94,7 @@ fn spread(sample: &Sample) -> Option<String> {
     Some(format!(": {} active, {why}", info.text("active_shards")?))
 }
 
-/// Says how many scopes none of the servers that answer accepts writes for. An embedded store cannot be asked.
+/// Returns a warning if some scopes have no writer among the servers that answered. Embedded members are never among those.
 fn unwritten_scopes(samples: &[Sample]) -> Option<String> {
     let infos = || {
         samples
@@ -111,7 +111,7 @@ fn unwritten_scopes(samples: &[Sample]) -> Option<String> {
     })
 }
 
-/// What is wrong with a server that answers, or else with its group.
+/// Describes a responding server's own problem or, if it has none, the members that it sees as down.
 fn trouble(info: &Info) -> Option<String> {
     let members = info.rows("member");
     let down = members.values().filter(|member| !member.is_set("up"));
@@ -215,7 +215,8 @@ fn scaled(number: Option<f64>, step: f64, units: [&str; 5]) -> String {
     format!("{number:.decimals$}{}", units[at])
 }
 
-/// `heading` names the columns; those marked with `<` are aligned left. The `optional` ones go, in their order, until it fits.
+/// Formats a table. `heading` lists the columns, with `<` before left-aligned ones. The `optional` columns
+/// are dropped in order until the width is at most `most`.
 pub(super) fn table(
     heading: &str,
     mut rows: Vec<(Vec<String>, Style)>,
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_screen_keeps_the_state() {
+    fn a_narrow_screen_still_shows_the_state_column() {
         let member = "role:master\nwrite_refusal:NOREPLICAS\nscopes:2\nscopes_open:1";
         let samples = [
             sample("a", Err("connection refused"), ""),

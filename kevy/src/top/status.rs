@@ -8,7 +8,7 @@ use crate::endpoint::Endpoint;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-/// The server that was named does not answer. 2 is that of a wrong command line.
+/// The exit code if the given server does not answer. Code 2 is taken by usage errors.
 const EXIT_UNREACHABLE: u8 = 3;
 
 /// Which server to begin with.
@@ -124,7 +124,7 @@ fn histories(report: &Report) -> Vec<String> {
     lines
 }
 
-/// What has happened to the servers' files, and needs no remedy.
+/// Informational lines about data that resyncs have replaced, and about damaged files. They do not count as problems.
 fn notes(report: &Report) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(report.servers.iter().filter_map(|server| {

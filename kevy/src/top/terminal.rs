@@ -1,4 +1,4 @@
-//! `kevy top` in a terminal: draws the lines, and takes keys. Another thread asks the servers, so that keys work while one hangs.
+//! The interactive mode of `kevy top`. A separate thread polls the servers, so that the keyboard still works while a server hangs.
 
 use super::group::{Group, Sample};
 use super::screen::{self, Line, Style};
@@ -16,7 +16,7 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(50);
 const HELP: &str = "kevy top    q quit   tab next server   p follow the primary   up/down scroll";
 
-/// The terminal is raw and on its second screen while this lives.
+/// A guard that keeps the terminal in raw mode and on the alternate screen.
 struct RawScreen;
 
 impl RawScreen {
@@ -39,9 +39,9 @@ impl Drop for RawScreen {
 #[derive(Default)]
 struct View {
     samples: Vec<Sample>,
-    /// The address of the server whose shards are shown, unless that is the primary.
+    /// The address of the server selected with Tab. With `None`, the primary's shards are shown.
     chosen: Option<String>,
-    /// How many lines are above the screen.
+    /// The number of lines scrolled off the top.
     scrolled: usize,
 }
 

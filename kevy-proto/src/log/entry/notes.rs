@@ -1,22 +1,22 @@
-//! The notes of a member with scopes. They lie between the entries, and [`Entries`] skips them unless it is asked for items.
+//! Encodes *notes*: log metadata that records how far each scope is replicated. [`Entries`] skips them, except in [`Entries::items`].
 
 use super::{Entries, Entry, EntryFault, NOTE};
 use crate::domain::{Note, Wire};
 use bytes::{Bytes, BytesMut};
 
-/// A note's length has a fixed size, so that the note is encoded in place.
+/// The size of a note's length prefix. It is fixed, so that it can be filled in after the note is encoded in place.
 const LENGTH_BYTES: usize = 4;
 
-/// What a frame consists of.
+/// One element of a log frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// An entry.
+    /// An ordinary log entry.
     Entry(Entry<'a>),
-    /// A note.
+    /// Metadata about the replication state of scopes.
     Note(Note),
 }
 
-/// Appends a note.
+/// Appends a length-prefixed [`Note`] about the replication state of scopes.
 pub fn push_note(out: &mut BytesMut, note: &Note) {
     out.extend_from_slice(&[NOTE]);
     out.extend_from_slice(&[0; LENGTH_BYTES]);

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::{Buf, BytesMut};
 use unsigned_varint::encode;
 
-/// The room before the first request: for the header of a frame, the kind of an entry and the longest count.
+/// The space reserved before the first request, for the frame header, the entry's kind byte and the longest request count.
 const ROOM_BYTES: usize = FRAME_HEADER_BYTES + 1 + 10;
 /// The spare capacity after a long argument, so that appending the options of a `SET` does not reallocate its value.
 const TAIL_BYTES: usize = 128;
@@ -23,7 +23,7 @@ pub struct RequestList {
 }
 
 impl RequestList {
-    /// Begins a request. Returns what [`RequestList::end_request`] needs.
+    /// Begins a request. Returns the offset to pass to [`RequestList::end_request`].
     #[inline]
     pub fn begin_request(&mut self) -> usize {
         if self.bytes.is_empty() {
@@ -35,7 +35,7 @@ impl RequestList {
         self.bytes.len()
     }
 
-    /// Appends a word to the request. Returns its place in [`RequestList::bytes`].
+    /// Appends an argument to the current request. Returns its span in [`RequestList::bytes`].
     #[inline]
     pub fn push_word(&mut self, word: &[u8]) -> Span {
         let length = word.len();
@@ -69,7 +69,7 @@ impl RequestList {
         }
     }
 
-    /// What the spans of words refer to.
+    /// The buffer that the spans from [`RequestList::push_word`] refer to.
     #[inline]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
@@ -98,6 +98,7 @@ impl RequestList {
         self.bytes.resize(self.bytes.len().max(ROOM_BYTES), 0);
         let mut digits = encode::u64_buffer();
         let count = encode::u64(self.count, &mut digits);
+        // Right-align the kind and the count in the reserved space, so that the requests need not move.
         let entry_start = ROOM_BYTES - count.len() - 1;
         self.bytes[entry_start] = EFFECTS;
         self.bytes[entry_start + 1..ROOM_BYTES].copy_from_slice(count);
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_stays_where_it_was_first_copied() {
+    fn a_long_value_is_not_copied_again_when_the_frame_is_built() {
         let mut list = RequestList::default();
         let begin = list.begin_request();
         let value = list.push_word(&vec![7; 100_000]);

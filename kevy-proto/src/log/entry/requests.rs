@@ -6,7 +6,7 @@ use crate::resp::{Args, Span};
 use alloc::vec::Vec;
 use bytes::BytesMut;
 
-/// Canonical requests, encoded.
+/// The encoded write commands of a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Requests<'a> {
     pub(super) count: u64,
@@ -37,7 +37,7 @@ impl<'a> Requests<'a> {
         self.count == 0
     }
 
-    /// Their encoding, without their number.
+    /// The encoded requests, without the leading count.
     #[doc(hidden)]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
@@ -48,7 +48,7 @@ impl<'a> Requests<'a> {
         self.walk(|args, _| run(args));
     }
 
-    /// The word behind the name of each request, which is usually its key.
+    /// The first argument after each request's command name, which is usually its key.
     #[doc(hidden)]
     pub fn first_arguments(self) -> impl Iterator<Item = &'a [u8]> {
         let mut reader = Entries { rest: self.bytes };

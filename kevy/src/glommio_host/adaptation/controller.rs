@@ -1,7 +1,7 @@
-//! The thread that samples the shards and the machine, and tells the shards what the policy decides.
+//! The thread that samples shard load and CPU usage, and publishes how many shards should be active.
 //!
-//! It is no part of a shard, because reading the kernel's statistics takes long on a large machine, and any shard may be stuck in a
-//! slow command. It sleeps until a shard calls it, so an idle server pays nothing.
+//! It is separate from the shards, because reading `/proc/stat` is slow on a large machine, and any shard may be stuck in a slow command.
+//! It sleeps until a loaded shard wakes it, so it costs nothing on an idle server.
 
 use super::Shared;
 use super::policy::{Policy, Sample};
@@ -98,12 +98,12 @@ fn process_time(clock: ClockId) -> Duration {
     Duration::try_from(clock_gettime(clock)).unwrap_or_default()
 }
 
-/// Reads how much of the usable cores other programs leave.
+/// Measures how much CPU time other programs leave on the cores that this process may use.
 struct Cores {
     usable: Vec<usize>,
     statistics: Option<File>,
     text: String,
-    /// Whether programs with a positive nice value give way to this one.
+    /// Whether this process outranks niced ones, so that their CPU time counts as available.
     outranks_niced: bool,
 }
 
@@ -117,7 +117,7 @@ impl Cores {
         }
     }
 
-    /// As [`Sample::available`].
+    /// The cumulative CPU time that other programs have not used, for [`Sample::available`].
     fn available(&mut self) -> Option<Duration> {
         let file = self.statistics.as_mut()?;
         self.text.clear();
@@ -129,8 +129,8 @@ impl Cores {
     }
 }
 
-/// The clock ticks that the `usable` cores, which are sorted, have not spent on programs that count, according to the text of `/proc/stat`. `None` if it
-/// lacks one of them or counts nothing, as in some sandboxes.
+/// Sums the available clock ticks of the `usable` cores (sorted) in the text of `/proc/stat`. With `counts_niced`, time spent on niced
+/// processes counts as available. Returns `None` if a core is missing or the sum is zero, as in some sandboxes.
 fn unused_ticks(text: &str, usable: &[usize], counts_niced: bool) -> Option<u64> {
     let of_core = |line: &str| {
         let (core, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn statistics_that_lack_a_core_or_count_nothing_are_not_used() {
+    fn proc_stat_is_ignored_if_a_core_is_missing_or_all_counters_are_zero() {
         assert_eq!(unused_ticks(STAT, &[0, 2], true), None);
         assert_eq!(unused_ticks("cpu0 0 0 0 0 0 0 0\n", &[0], true), None);
         assert_eq!(unused_ticks("cpu0 1 x\n", &[0], true), None);

@@ -19,19 +19,19 @@ use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 use std::time::Duration;
 
-/// After so much work a shard checks whether its load calls for the controller.
+/// After this much busy time, a shard checks whether its load is high enough to wake the controller.
 const CALL_AFTER: Duration = Duration::from_millis(5);
-/// For this long a shard counts as loaded after a check has found it so.
+/// How long a shard counts as loaded after a check has found high load.
 const LOADED_FOR: Duration = Duration::from_millis(200);
-/// A transfer's share is published as a fraction with this denominator.
+/// The fixed-point denominator for the share of traffic in a published [`Transfer`].
 const SHARE_PARTS: f64 = 1024.0;
 
-/// What the shards and the controller tell each other.
+/// The state shared between the shards and the controller thread.
 struct Shared {
     /// The number of active shards in the upper half, and the [`Reason`] in the lower.
     decision: CachePadded<AtomicU32>,
     shards: Box<[CachePadded<Published>]>,
-    /// The settings have switched the adaptation off.
+    /// The settings keep all shards active, regardless of load.
     is_fixed: AtomicBool,
     is_asleep: AtomicBool,
     is_stopped: AtomicBool,
@@ -39,19 +39,19 @@ struct Shared {
 }
 
 struct Published {
-    /// The lowest bit says whether the shard is busy. The other bits hold its total busy nanoseconds while it is idle,
-    /// and its total idle nanoseconds while it is busy, so a reader sees a long turn's time accumulate.
+    /// The lowest bit says whether the shard is busy. The other bits hold its total busy nanoseconds while it is idle, and its total idle
+    /// nanoseconds while it is busy. A reader can thus compute the busy time in the middle of a long command.
     time: AtomicU64,
     commands: AtomicU64,
     has_clients: AtomicBool,
     /// Until when, in nanoseconds, the shard counts as loaded.
     loaded_until: AtomicU64,
-    /// The receiver of a transfer in the upper half, and its share in the lower; 0 if none is due.
+    /// A pending order to move connections: the target shard in the upper 16 bits, and the share of traffic in the lower. 0 means none.
     transfer: AtomicU32,
     bell: Bell,
 }
 
-/// One shard's end of the adaptation.
+/// A shard's handle for publishing its load and reading the controller's decisions.
 pub(crate) struct Gauge {
     shared: Arc<Shared>,
     own: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Gauge {
     fixed_by: Option<&'static str>,
 }
 
-/// The gauges of the shards that these bells wake, and their controller if more than one shard can be active. The process may use
+/// Creates a gauge for each shard in `bells`, and starts the controller thread if more than one shard can be active. The process may use
 /// `cores`, and `parallelism` of them at once.
 ///
 /// # Errors
@@ -140,7 +140,7 @@ impl Shared {
     /// Publishes the controller's decision. With `wakes_all`, sleeping shards are woken to apply it at once.
     fn publish(&self, policy: &Policy, transfers: &[Transfer], wakes_all: bool) {
         let decision = (policy.active() as u32) << 16 | policy.reason() as u32;
-        // Every shard reads this in each turn, so it is written only when it changes.
+        // Every shard reads this in each loop iteration, so skip redundant writes, which would invalidate the cache line.
         if self.decision.load(Relaxed) != decision {
             self.decision.store(decision, SeqCst);
         }
@@ -155,7 +155,7 @@ impl Shared {
 }
 
 impl Gauge {
-    /// A turn begins.
+    /// Marks the shard as busy from `now`.
     #[inline]
     pub(crate) fn begin_work(&mut self, now: Instant) {
         self.working_since = now;
@@ -163,7 +163,7 @@ impl Gauge {
         self.published().time.store(idle_nanos << 1 | 1, Relaxed);
     }
 
-    /// The shard has nothing left to do, or looks for more.
+    /// Marks the shard as idle from `now`. Polling for work counts as idle time.
     #[inline]
     pub(crate) fn end_work(&mut self, now: Instant) {
         self.busy_nanos += now.nanos.saturating_sub(self.working_since.nanos);
@@ -194,7 +194,7 @@ impl Gauge {
         }
     }
 
-    /// How many shards have lately worked for much of the time, for whatever clients.
+    /// The number of shards that were recently under high load, from any kind of connection.
     pub(crate) fn loaded_shards(&self, now: Instant) -> usize {
         let all = self.shared.shards.iter();
         all.filter(|shard| shard.loaded_until.load(Relaxed) > now.nanos)
@@ -222,7 +222,7 @@ impl Gauge {
         )
     }
 
-    /// The shard that is to get some of this one's traffic, and which share of it.
+    /// Takes the pending order to move connections, if any: the target shard, and the share of this shard's traffic to move.
     #[inline]
     pub(crate) fn take_transfer(&self) -> Option<(usize, f64)> {
         let transfer = &self.published().transfer;

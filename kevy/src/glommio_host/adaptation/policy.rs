@@ -1,4 +1,4 @@
-//! Decides how many shards are active, and which of them hand connections to which. It does no I/O.
+//! Decides how many shards are active, and how connections are rebalanced among them. It does no I/O.
 //!
 //! More shards become active when those with clients are saturated and cores are free. Fewer stay active when the work fits on
 //! fewer, when other programs want the cores, or when the last increase has lowered the throughput. Decision 0028 has the
@@ -7,39 +7,39 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A shard that works for this part of the time is saturated.
+/// A shard that is busy for this fraction of the time is saturated.
 const SATURATED: f64 = 0.85;
 /// Below this load the shards are no longer saturated, so lower throughput after adding one may only mean that a burst has ended.
 const RELAXED: f64 = 0.75;
-/// Below this load a single active shard needs no watching.
+/// While the only active shard is below this load, the controller stops sampling and sleeps.
 pub(super) const WATCHED: f64 = 0.5;
 /// The load that the first shard can absorb when shards are deactivated. The same requests cost less on one shard than on two.
 const FIRST_SHARD_LOAD: f64 = 0.8;
-/// How much work each further shard takes when shards are deactivated.
+/// The load that each additional shard is assumed to absorb, when deciding how many to keep active.
 const FURTHER_SHARD_LOAD: f64 = 0.65;
-/// A further shard needs this part of a core that no other program uses.
+/// The fraction of a core that other programs must leave free before another shard is activated.
 const SPARE_TO_SPREAD: f64 = 0.35;
-/// The last shard is given up if it has less than this part of a core: while the shards are saturated, and otherwise.
+/// The last active shard is deactivated if less than this fraction of a core is free for it: (under saturation, otherwise).
 const SPARE_TO_STAY: (f64, f64) = (0.2, 0.4);
-/// The kernel reports idle time in such steps, so a short window can overstate it.
+/// The granularity of the kernel's idle time. A short window can overstate idle time by this much.
 const IDLE_RESOLUTION: Duration = Duration::from_millis(10);
-/// The shortest window that shows saturation.
+/// The shortest sampling window that can establish saturation.
 const SHORT_WINDOW: Duration = Duration::from_millis(35);
 /// How long added shards run before their throughput is judged.
 const TRIAL: Duration = Duration::from_millis(150);
 /// Added shards are deactivated again if the throughput falls below this fraction.
 const TOLERATED_RATE: f64 = 0.9;
-/// After this time it shows whether undoing an increase has brought the throughput back.
+/// How long to measure after deactivating newly added shards, to see whether the throughput has recovered.
 const RETRIAL: Duration = Duration::from_millis(75);
-/// An increase that was slower although it kept all shards busy is tried once more after this time.
+/// If adding shards lowered the throughput although all stayed busy, it is retried once after this delay.
 const SECOND_TRIAL_DELAY: Duration = Duration::from_millis(100);
 /// The sampling window for the decision to deactivate shards.
 const LONG_WINDOW: Duration = Duration::from_millis(250);
 /// Connections are transferred from a saturated shard to one whose load is lower by this much.
 const IMBALANCE: f64 = 0.3;
-/// The time that a transfer gets to show its effect.
+/// The minimum time between two rebalancings of connections, so that the first can take effect.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(100);
-/// A change that is reversed within this time was a mistake.
+/// A change of the active shard count that is reversed within this time triggers a backoff.
 const REGRET: Duration = Duration::from_secs(1);
 /// The first and the longest backoff after a change had to be reversed. It grows fourfold each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(256));
@@ -51,11 +51,11 @@ const OTHER_LOAD: f64 = 1.5;
 pub(super) enum Reason {
     /// The work fits on the active shards.
     LightLoad,
-    /// Fewer shards were saturated.
+    /// The load saturated a smaller number of shards.
     HeavyLoad,
     /// Other programs want the remaining cores.
     CoresBusy,
-    /// More shards were slower.
+    /// Activating more shards lowered the throughput.
     NoGain,
 }
 
@@ -64,13 +64,13 @@ impl Reason {
         ["light_load", "heavy_load", "cores_busy", "no_gain"];
 }
 
-/// The counters of the process at one moment. All but `has_clients` count from its start.
+/// The process's counters at one moment. All except `has_clients` are cumulative.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sample {
     pub(super) at: Duration,
     pub(super) shards: Vec<ShardSample>,
     pub(super) commands: u64,
-    /// The time on the usable cores that no other program has taken. `None` if the kernel does not tell.
+    /// The CPU time on the usable cores that other programs have not used. `None` if the kernel does not report it.
     pub(super) available: Option<Duration>,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct ShardSample {
     pub(super) has_clients: bool,
 }
 
-/// A shard is to hand connections with this share of its traffic to another.
+/// An order for shard `from` to move connections that carry `share` of its traffic to shard `to`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Transfer {
     pub(super) from: usize,
@@ -88,10 +88,10 @@ pub(super) struct Transfer {
     pub(super) share: f64,
 }
 
-/// What happened between two samples.
+/// The load and the throughput between two samples.
 struct Window {
     length: Duration,
-    /// For each shard the part of the time in which it worked.
+    /// The fraction of the time that each shard was busy.
     loads: Vec<f64>,
     /// The mean load of the active shards that have clients.
     client_load: f64,
@@ -99,12 +99,12 @@ struct Window {
     available_cores: f64,
 }
 
-/// Keeps one kind of change from being repeated after it was a mistake.
+/// Delays the next increase (or decrease) of the active shard count after one had to be reversed.
 #[derive(Debug, Default)]
 struct Backoff {
     until: Duration,
     last: Duration,
-    /// The throughput after the last mistake was undone.
+    /// The throughput after the last reversal. A large change from it means a new workload.
     rate: Option<f64>,
 }
 
@@ -113,11 +113,11 @@ struct Backoff {
 struct Change {
     at: Duration,
     from: usize,
-    /// For an increase that is not judged yet: the throughput before it.
+    /// The throughput before shards were added, kept until the effect of adding them is evaluated.
     rate_before: Option<f64>,
 }
 
-/// The number of active shards, and what it is decided by.
+/// The number of active shards, and the measurements and backoff state that determine it.
 #[derive(Debug)]
 pub(super) struct Policy {
     /// No more shards than this become active.
@@ -129,7 +129,7 @@ pub(super) struct Policy {
     /// The samples since the last change, oldest first, as far back as [`LONG_WINDOW`].
     samples: VecDeque<Sample>,
     change: Option<Change>,
-    /// The throughput with an increase that was just undone.
+    /// The throughput that was measured with the added shards, if they were just deactivated again.
     undone_rate: Option<f64>,
     spreading: Backoff,
     gathering: Backoff,
@@ -166,7 +166,7 @@ impl Policy {
         self.active == 1 && self.reason == Reason::LightLoad && self.samples.is_empty()
     }
 
-    /// Takes the next sample, and returns the transfers to be made now.
+    /// Records a sample and may change the number of active shards. Returns the connection transfers to make now.
     pub(super) fn observe(&mut self, sample: Sample) -> Vec<Transfer> {
         let now = sample.at;
         while (self.samples.get(1)).is_some_and(|second| second.at + LONG_WINDOW <= now) {
@@ -190,11 +190,11 @@ impl Policy {
             return Vec::new();
         }
         if let Some(undone) = self.undone_rate.take_if(|_| whole.length >= RETRIAL) {
-            // If fewer shards are no faster now, it was the load that changed, as when values grow.
+            // If the throughput did not recover with fewer shards, the workload had changed (values may have grown), so end the backoff.
             if whole.commands_per_second < undone {
                 self.spreading.until = now;
             }
-            // The verdict holds for the load of this moment. A later, longer window may already contain another.
+            // Tie the backoff to the current throughput now, because a later and longer window may already include another workload.
             self.spreading.note_rate(now, whole.commands_per_second);
         }
         if self.active < self.limit
@@ -223,7 +223,7 @@ impl Policy {
         recent.map_or(Vec::new(), |recent| self.transfers(&recent, now))
     }
 
-    /// From the sample at `first` to the newest; `None` if no time lies between them.
+    /// Computes the statistics from the sample at index `first` to the newest. `None` if no time has passed between them.
     fn window_from(&self, first: usize) -> Option<Window> {
         let (first, last) = (&self.samples[first], self.samples.back()?);
         let length = last
@@ -250,8 +250,8 @@ impl Policy {
         })
     }
 
-    /// The longest window up to now that began saturated and is so on average. Idle time from before the load must not count as a
-    /// free core.
+    /// The longest recent window throughout which the average load is saturated. It excludes the idle time
+    /// before the load began, which would look like a free core.
     fn saturated_window(&self) -> Option<Window> {
         let windows = (0..self.samples.len())
             .rev()
@@ -297,7 +297,7 @@ impl Policy {
             return false;
         }
         if window.client_load >= RELAXED && self.spreading.last.is_zero() {
-            // More busy shards are rarely slower. It is likelier that the commands have become dearer, as they do while data grows.
+            // More shards that are all busy are rarely slower. More likely the commands became costlier as the data grew, so retry soon.
             self.spreading.note_doubt(now);
         } else {
             self.spreading.note_mistake(now);
@@ -310,7 +310,7 @@ impl Policy {
         true
     }
 
-    /// Gives up the shards that the work does not need, or that other programs leave no core for.
+    /// Deactivates shards that the load does not need, or for which other programs leave no core. Returns whether it deactivated any.
     fn gather(&mut self, window: &Window, now: Duration) -> bool {
         let is_saturated = window.client_load >= SATURATED;
         let beyond_first = window.loads.iter().sum::<f64>() - FIRST_SHARD_LOAD;
@@ -337,7 +337,7 @@ impl Policy {
         true
     }
 
-    /// Whether the last change is recent, and came from a number that `is_opposite` accepts.
+    /// Whether a change now would reverse a recent one. `is_opposite` receives the shard count from before that change.
     fn regrets(&self, now: Duration, is_opposite: impl FnOnce(usize) -> bool) -> bool {
         (self.change).is_some_and(|change| now < change.at + REGRET && is_opposite(change.from))
     }
@@ -351,11 +351,11 @@ impl Policy {
             rate_before,
         });
         self.reason = reason;
-        // The next window begins when the connections have moved.
+        // Discard the old samples, so that the next window begins after the connections have moved.
         self.samples.clear();
     }
 
-    /// Pairs the busiest active shards with the idlest.
+    /// Plans connection transfers from the busiest active shards to the least busy.
     fn transfers(&mut self, window: &Window, now: Duration) -> Vec<Transfer> {
         let loads = &window.loads;
         let mut shards: Vec<usize> = (0..self.active.min(self.accepting)).collect();
@@ -395,7 +395,7 @@ impl Backoff {
 
     /// Resets the backoff once the throughput shows a different workload.
     fn note_rate(&mut self, now: Duration, rate: f64) {
-        // After the backoff the change may have been repeated, and another number of shards has another throughput.
+        // Once the backoff has expired, the shard count may have changed again, so the throughputs are no longer comparable.
         if now >= self.until {
             return;
         }

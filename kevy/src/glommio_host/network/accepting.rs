@@ -1,4 +1,4 @@
-//! Accepts connections, within the limits of a turn and of the process's descriptors.
+//! Accepts connections, limited per loop iteration and by the available file descriptors.
 
 use super::super::listener::Accepted;
 use super::{Arrival, FIRST_LISTENER, Network};
@@ -16,7 +16,8 @@ const ACCEPTS_PER_LOOK: usize = 512;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 impl Network {
-    /// Gives the poller the listeners that this shard accepts from now. It reports the connections that already wait at a new one.
+    /// Registers the listeners with the poller, except those of the main port while the shard is inactive. epoll reports connections that
+    /// are already pending on a newly registered listener.
     pub(super) fn watch_listeners(&mut self) -> io::Result<()> {
         let is_inactive = self.is_inactive();
         let all = self.listeners.iter().zip(&mut self.is_watched);
@@ -47,7 +48,7 @@ impl Network {
         }
     }
 
-    /// Accepts all that wait, up to a limit.
+    /// Accepts the pending connections of one listener, up to [`ACCEPTS_PER_LOOK`].
     pub(super) fn accept_from(&mut self, index: usize, events: &mut Vec<Event>) {
         for _ in 0..ACCEPTS_PER_LOOK {
             let Some(listener) = self.listeners.get(index) else {

@@ -7,7 +7,7 @@ use kevy_proto::ids::ShardId;
 use mio::unix::SourceFd;
 use rustix::fd::AsRawFd;
 
-/// A system call costs about as much as the requests in this many bytes.
+/// The cost of one system call, expressed as an equivalent number of request bytes.
 const CALL_BYTES: usize = 512;
 /// A connection may move if its traffic is at most this multiple of what remains to be transferred. At 2, the move
 /// would only reverse the imbalance.
@@ -21,7 +21,7 @@ pub(crate) struct Incoming(Kind);
 
 enum Kind {
     Accepted(Arrival),
-    /// The shard gets its session by mail, with this slot.
+    /// A migrated connection. Its session arrives in a separate message, which names this slot.
     Moved(Slot, Connection),
 }
 
@@ -68,7 +68,7 @@ impl Network {
         (self.balancer.as_ref()).is_some_and(|balancer| balancer.clients(balancer.own()) > 0)
     }
 
-    /// Traffic from before the previous period no longer counts.
+    /// Sets the current period for measuring traffic. Only this period and the previous one count.
     #[inline]
     pub(crate) fn set_period(&mut self, period: u32) {
         let before = std::mem::replace(&mut self.period, period);
@@ -78,7 +78,7 @@ impl Network {
         }
     }
 
-    /// The first `count` shards are active now. With `evens_out` each of them is to have equally many clients.
+    /// Makes the first `count` shards the active ones. With `evens_out`, also moves clients until each has the same number.
     pub(crate) fn set_active(&mut self, count: usize, evens_out: bool) {
         if let Some(balancer) = &mut self.balancer {
             balancer.set_targets(count);
@@ -103,7 +103,7 @@ impl Network {
         }
     }
 
-    /// Chooses connections that have about the `share` of the recent traffic, for the shard `to`.
+    /// Marks connections that carry about `share` of the recent traffic for migration to shard `to`.
     pub(crate) fn transfer(&mut self, to: usize, share: f64) {
         let weight = |connection: &Connection| {
             connection.traffic.as_of(self.period).iter().sum::<usize>() as f64
@@ -116,7 +116,7 @@ impl Network {
         }
     }
 
-    /// Appends the connections that were chosen since the last call.
+    /// Appends the connections that were marked for migration since the last call.
     #[inline]
     pub(crate) fn take_leaving(&mut self, leaving: &mut Vec<Slot>) {
         if !self.leaving.is_empty() {
@@ -131,7 +131,7 @@ impl Network {
             self.connections.get_mut(slot.index())?,
         );
         let (own, emptiest) = (balancer.own(), balancer.emptiest());
-        // The session may have been blocked for long, so the choice is checked again.
+        // The client may have been blocked for a long time since the destination was chosen, so validate it again.
         let to = match place.as_mut()?.destination.take()? {
             Destination::Shard(to) if balancer.is_target(to) => to,
             _ if !balancer.is_target(own) => emptiest,
@@ -153,7 +153,7 @@ impl Network {
         moved
     }
 
-    /// As [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If too many wait for that shard, the connection is closed.
+    /// Implements [`Transport::pass_on`](kevy_node::host::Transport::pass_on). If the target's inbox is full, the connection is closed.
     pub(crate) fn pass_on(&mut self, slot: Slot, to: ShardId, peer: Peer) {
         if let Some((socket, _)) = self.detach(slot) {
             let counted = None;
@@ -167,7 +167,7 @@ impl Network {
         }
     }
 
-    /// Hands an accepted client to the active shard with the fewest.
+    /// Hands an accepted connection to the active shard with the fewest clients.
     pub(super) fn place(&mut self, arrival: Arrival, events: &mut Vec<Event>) {
         let Some(balancer) = &self.balancer else {
             return self.register(arrival, None, events);
@@ -197,7 +197,7 @@ impl Network {
                 if let Some(ahead) = &mut connection.ahead {
                     ahead.note_edge();
                 }
-                // After a failure the shard finds the connection closed.
+                // If registering fails, the socket is dropped, and the session sees a closed connection.
                 self.insert(slot, connection);
             }
         }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_the_whole_load_stays_and_the_others_make_room() {
+    fn a_dominant_connection_stays_and_the_light_ones_migrate() {
         assert_eq!(chosen(&[100.0], 0.5), [0; 0]);
         assert_eq!(chosen(&[1.0, 90.0, 2.0], 0.5), [2, 0]);
     }

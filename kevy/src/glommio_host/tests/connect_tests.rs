@@ -1,11 +1,11 @@
-//! Connections that a shard asks for, and replicas' that it accepts, over real sockets.
+//! Tests outgoing connections and incoming replica connections, over real sockets.
 
 use super::*;
 use kevy_node::host::Peer;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// A port that refuses: it was free a moment ago, and is kept so that nobody else gets it, but nobody listens.
+/// Returns an address that refuses connections. Its socket reserves the port, but does not listen.
 fn refusing() -> (socket2::Socket, SocketAddr) {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -62,7 +62,7 @@ fn read_all(host: &mut GlommioHost, slot: Slot, into: &mut Vec<u8>) {
     }
 }
 
-/// The primary's side: says `welcome` to a replica, answers what it says by `got it`, and ends when it is gone.
+/// Acts as the primary: sends `welcome`, answers `hello` with `got it`, and returns when the replica disconnects.
 async fn serve_one_replica(mut host: GlommioHost) {
     let mut replica = None;
     until(&mut host, |host, event| {
@@ -94,7 +94,7 @@ async fn serve_one_replica(mut host: GlommioHost) {
     .await;
 }
 
-/// The replica's side: connects to `address`, says `hello`, and leaves when it was answered.
+/// Acts as the replica: connects to `address`, sends `hello`, and disconnects after the reply.
 async fn follow(mut host: GlommioHost, address: String) {
     host.connect(7, &address);
     let (mut heard, mut slots) = (Vec::new(), Vec::new());
@@ -120,7 +120,7 @@ async fn follow(mut host: GlommioHost, address: String) {
 }
 
 #[test]
-fn a_shard_follows_another_by_address_and_by_name() {
+fn a_shard_connects_to_a_replication_port_by_ip_address_and_by_host_name() {
     for by_name in [false, true] {
         let (listener, address) = listener(ConnectionKind::Replication);
         let (mut parts, _doorbells, count) = parts(vec![vec![listener], vec![]]);
@@ -164,7 +164,7 @@ fn an_unreachable_address_is_reported_once_and_frees_its_slot() {
             left == 0
         })
         .await;
-        // The slots are used again.
+        // A new client must reuse a slot of the failed attempts.
         let _client = TcpStream::connect(address).unwrap();
         until(&mut host, |_, event| {
             let (slot, peer) = connected(event);

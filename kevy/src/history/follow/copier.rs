@@ -1,4 +1,4 @@
-//! Keeps the newest track of one server up to date, and begins the next.
+//! Copies one server's log into *tracks*. A track is a backup subdirectory with one snapshot and the log segments that follow it.
 
 use super::report;
 use crate::history::compress::compress;
@@ -12,23 +12,24 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// A track has this name until it has its snapshot, and again while it is removed.
+/// The temporary name of a backup subdirectory (*track*) until its snapshot is complete, and again while it is being deleted.
 const UNFINISHED: &str = "unfinished.tmp";
-/// The server's next snapshot begins a new track after this part of `--keep`, or after so many milliseconds. Tracks expire as a whole.
+/// A divisor of `--keep`, and a cap in milliseconds. Once a track is that old, the server's next snapshot
+/// starts a new one, because tracks can only be deleted whole.
 const TRACK_AGE: (u64, u64) = (4, 6 * 3600 * 1000);
 
 pub(super) struct Copier {
     directory: PathBuf,
-    /// The server, as it is in the names of its tracks.
+    /// The server's name, sanitized for use in directory names.
     server: String,
     remote: Remote,
-    /// The newest track, with its name.
+    /// The name and the state of the backup subdirectory that is being appended to.
     track: Option<(String, Track)>,
     /// The segments before this one are compressed.
     compressed: u64,
 }
 
-/// When a track was begun, and its server.
+/// Parses the name of a backup subdirectory into its creation time and its server.
 fn parse_name(name: &str) -> Option<(u64, &str)> {
     let (time, server) = name.strip_prefix(TRACK_PREFIX)?.split_once('-')?;
     Some((time.parse().ok()?, server))
@@ -103,13 +104,13 @@ impl Copier {
             head.generation,
             snapshot,
         )) {
-            // An old snapshot may be damaged, since the scrub does not cover it, so fall back to the newest.
+            // An old snapshot may be damaged, since the server's background checksum scrub skips it, so fall back to the newest.
             Err(_) if snapshot != head.snapshot && self.remote.head().is_ok() => {
                 return self.begin_track(head, head.snapshot);
             }
             begun => begun?,
         };
-        // A new track's name must sort after the last one, even if the clock went back.
+        // The new directory's name must sort after the previous one, even if the clock went back.
         let last = tracks(&self.directory)?
             .iter()
             .filter_map(|name| Some(parse_name(name)?.0))
@@ -136,7 +137,7 @@ fn compress_before(track: &Path, number: u64) -> Outcome<()> {
     Ok(complete.try_for_each(|name| compress(track, name, || true))?)
 }
 
-/// Removes any unfinished track, and returns the path for the next one.
+/// Deletes any leftover temporary directory, and returns its path for reuse.
 fn clear_unfinished(directory: &Path) -> io::Result<PathBuf> {
     match fs::remove_dir_all(directory.join(UNFINISHED)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -144,8 +145,8 @@ fn clear_unfinished(directory: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Removes the tracks that end more than `keep_ms` before the newest does. So nothing expires while nothing is copied, and no single
-/// clock that is wrong removes anything.
+/// Deletes the backup subdirectories that end more than `keep_ms` before the newest does. Measuring from the newest data means that
+/// nothing expires while copying is stalled, and that one wrong clock cannot cause a deletion.
 pub(super) fn remove_expired(directory: &Path, keep_ms: u64) -> Outcome<()> {
     let end_of = |name: String| {
         Ok((

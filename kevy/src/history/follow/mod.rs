@@ -1,6 +1,7 @@
 //! `kevy backup --follow`: copies the log of the primary as it grows, and with scopes that of every server.
 //!
-//! It is a client that reads files. So no server waits for it or counts it, and the frames keep the times at which they were logged.
+//! It reads the log files as an ordinary client, not as a replica. So no server waits for it or counts it as
+//! a replica, and the frames keep their original timestamps.
 
 mod copier;
 
@@ -21,19 +22,19 @@ use std::path::Path;
 use std::time::Duration;
 
 const ROUND: Duration = Duration::from_millis(500);
-/// Expired tracks are looked for in one of so many rounds.
+/// Expired backup data is deleted once in this many polling rounds.
 const ROUNDS_PER_EXPIRY: u64 = 20;
 const FORMAT: u32 = 1;
 
-/// The file `kevy.backup`.
+/// The backup's persistent state, stored as JSON in `kevy.backup`.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 struct Known {
     format: u32,
-    /// A server of another group is not followed.
+    /// The id of the group being backed up. Servers of any other group are rejected.
     group: Option<String>,
-    /// Who is asked when the server of the command line does not answer.
+    /// Fallback addresses, for when the server named on the command line does not answer.
     addresses: Vec<String>,
-    /// The primaries up to this epoch have been copied.
+    /// The election epoch up to which the logs of all primaries have been copied.
     epoch: u64,
 }
 
@@ -45,9 +46,9 @@ struct Follower<'a> {
     /// The group's current epoch, and the last epoch in which a round copied everything.
     epoch: u64,
     copied_epoch: u64,
-    /// The server that has last said whom to follow.
+    /// The connection to the server whose `INFO` last identified the servers to copy from.
     informant: Option<(Endpoint, Remote)>,
-    /// By the name of their server.
+    /// The log copiers, by server name.
     copiers: BTreeMap<String, Copier>,
     /// The last reported fault of each server. The empty name stands for faults of the whole backup.
     faults: BTreeMap<String, String>,
@@ -58,7 +59,7 @@ fn report(text: &str) {
     _ = writeln!(std::io::stderr(), "{} {text}", time::show(time::now()));
 }
 
-/// Runs until the process is ended, which is safe at any moment.
+/// Copies logs until the process is killed, which is safe at any moment.
 pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outcome<Infallible> {
     let known = if is_backup(directory) {
         let path = directory.join(BACKUP_FILE);
@@ -73,7 +74,7 @@ pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outco
         })?
     } else {
         refuse_used(directory, directory)?;
-        // A wrong address fails at once. Only a backup that has begun waits for its servers.
+        // A new backup fails at once if the address is wrong. Only an existing backup waits for unreachable servers.
         if let Err(error) = Remote::connect(server).and_then(|mut remote| remote.head())
             && !["LOADING", "TRYAGAIN"]
                 .iter()
@@ -107,7 +108,7 @@ pub(crate) fn follow(directory: &Path, server: &Endpoint, keep_ms: u64) -> Outco
 impl Follower<'_> {
     fn run_round(&mut self, expires: bool) -> Outcome<()> {
         let wanted = self.discover()?;
-        // A former primary gets one more round, for its last writes.
+        // Copy from a former primary once more, to get its last writes.
         let former: Vec<_> = self
             .copiers
             .keys()
@@ -145,7 +146,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Reports a fault when it begins, and when it ends.
+    /// Logs an error when it first occurs or changes, and again when it is resolved.
     fn note(&mut self, name: &str, result: Outcome<()>) {
         match (
             result.map_err(|error| error.to_string()),
@@ -236,7 +237,8 @@ fn group_of(info: &Info) -> Option<&str> {
         .filter(|id| !id.is_empty())
 }
 
-/// Outside of a group, a replica's log is as good as its primary's while its link is up.
+/// Chooses the servers whose logs to copy: the primary, or every live member if there are scopes or `wants_all` is set. Outside a group it
+/// is `server` itself, which may be a replica as long as its link is up.
 fn servers_to_follow(
     server: &Endpoint,
     info: &Info,

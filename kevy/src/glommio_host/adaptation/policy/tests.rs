@@ -1,4 +1,4 @@
-//! The policy against a model of a machine whose clients wait for their replies.
+//! Tests the policy against a model of a multi-core computer with closed-loop clients.
 
 use super::*;
 
@@ -10,7 +10,7 @@ struct Workload {
     demand: f64,
     /// The cores that other programs take, with one active shard and with more.
     others: (f64, f64),
-    /// The throughput for the same work with more than one active shard.
+    /// The relative throughput per unit of busy time when more than one shard is active.
     efficiency: f64,
     /// Between these times every command costs four times as much.
     dearer: (Duration, Duration),
@@ -52,7 +52,7 @@ impl Machine {
         }
     }
 
-    /// Returns each new number of active shards with the milliseconds since this began.
+    /// Simulates `load` for `seconds`. Returns each change as (elapsed milliseconds, new number of active shards).
     fn run(&mut self, load: Workload, seconds: u32) -> Vec<(u32, usize)> {
         let mut changes = Vec::new();
         for step in 1..=seconds * 50 {
@@ -107,7 +107,7 @@ fn a_load_that_fits_on_one_shard_stays_there() {
 }
 
 #[test]
-fn a_saturated_shard_leaves_the_core_that_its_client_needs() {
+fn no_shard_is_added_while_another_program_uses_the_remaining_core() {
     let mut machine = Machine::new(2);
     machine.run(IDLE, 1);
     assert_eq!(machine.run(steady(1.2, 0.9), 10), []);
@@ -115,7 +115,7 @@ fn a_saturated_shard_leaves_the_core_that_its_client_needs() {
 }
 
 #[test]
-fn a_rising_load_takes_a_free_core_at_once_and_gives_it_back() {
+fn a_second_shard_is_activated_under_load_and_deactivated_when_idle() {
     let mut machine = Machine::new(2);
     assert_eq!(machine.run(steady(3.0, 0.25), 10), [(60, 2)]);
     assert_eq!(machine.policy.reason(), Reason::HeavyLoad);
@@ -225,7 +225,7 @@ fn a_change_of_load_ends_the_backoff() {
 }
 
 #[test]
-fn a_client_that_grows_with_the_server_causes_no_oscillation() {
+fn the_shard_count_is_stable_when_client_cpu_usage_rises_with_throughput() {
     let mut machine = Machine::new(2);
     let growing = Workload {
         others: (0.45, 0.85),
